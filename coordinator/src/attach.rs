@@ -1,6 +1,6 @@
 //! Serves the stream of an attached participant.
 //!
-//! Frames are handled in order. Each is passed on completely before the next is read, which slows down a participant
+//! Batches are handled in order. Each is passed on completely before the next is read, which slows down a participant
 //! that sends faster than the shards can work. A participant may speak only for the resources that it registered, and
 //! only as its own instance. Which resources it may register depends on its identity. A refused message does not affect
 //! the stream or other messages.
@@ -133,7 +133,7 @@ impl SessionContext {
         Ok((hello, rest))
     }
 
-    /// Handles frames until one side ends the stream, and runs `hearing` at the same time.
+    /// Handles batches until one side ends the stream, and runs `hearing` at the same time.
     async fn converse(
         &self,
         session: &Arc<Session>,

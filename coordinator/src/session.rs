@@ -45,7 +45,7 @@ pub(crate) struct Session {
     pub(crate) metrics: Metrics,
     /// Cancelled to end the session.
     pub(crate) ended: CancellationToken,
-    /// Cancelled when the session has ended, is no longer listed, and handles no more frames.
+    /// Cancelled when the session has ended, is no longer listed, and handles no more messages.
     pub(crate) gone: CancellationToken,
 }
 

@@ -19,12 +19,12 @@ use pactum_core::id::{Branch, BranchId, CALLS_MAX, Gid, InstanceId, ResourceName
 use pactum_core::outcome::Details;
 use pactum_core::spelling::DESCRIPTION_LABEL;
 use pactum_core::vote::{AbortKind, AbortReason};
-use pactum_proto::frames::read::{self, OperationFields, SubmitFields};
-use pactum_proto::frames::{Frame, write};
+use pactum_proto::batches::{CallId, Entries};
 use pactum_proto::limits::{BATCH_MESSAGES_MAX, PAYLOAD_BYTES_MAX, PAYLOADS_BYTES_MAX};
 use pactum_proto::v1::pipeline_call::Call as PipelineCall;
 use pactum_proto::{v1, values};
 use prost::Message;
+use prost::bytes::Bytes;
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 
@@ -84,28 +84,8 @@ impl Measured for ToApplication {
     }
 }
 
-/// Joins a batch into one encoded `PipelineResponse`. Of several Welcomes, only the last one counts.
-pub(crate) fn to_application(batch: &[ToApplication]) -> Frame {
-    let mut frame = Vec::with_capacity(batch.len() * (COMMITTED_BYTES_MAX + 2));
-    if let Some(ToApplication::Welcome(welcome)) =
-        batch.iter().rfind(|it| matches!(it, ToApplication::Welcome(_)))
-    {
-        write::entry(&mut frame, 1, &welcome.encode_to_vec());
-    }
-    for message in batch {
-        match message {
-            ToApplication::Welcome(_) => {}
-            ToApplication::Committed(call_id, _permit) => {
-                write::entry(&mut frame, 2, &write::pipeline_committed(*call_id));
-            }
-            ToApplication::Answer(answer, _permit) => write::entry(&mut frame, 2, &answer.encode_to_vec()),
-        }
-    }
-    frame.into()
-}
-
-/// The same as a value, for an application in this process.
-pub(crate) fn to_local_application(batch: Vec<ToApplication>) -> v1::PipelineResponse {
+/// Joins a batch into one response. Of several Welcomes, only the last one counts.
+pub(crate) fn to_application(batch: Vec<ToApplication>) -> v1::PipelineResponse {
     let mut response = v1::PipelineResponse { welcome: None, answers: Vec::with_capacity(batch.len()) };
     for message in batch {
         match message {
@@ -120,12 +100,6 @@ pub(crate) fn to_local_application(batch: Vec<ToApplication>) -> v1::PipelineRes
         }
     }
     response
-}
-
-/// A message as the participant decodes it.
-#[cfg(test)]
-pub(crate) fn decoded(message: &ToParticipant) -> v1::CoordinatorMessage {
-    v1::CoordinatorMessage::decode(message.encode().as_slice()).expect("what was encoded is decoded")
 }
 
 // ---- from the wire -------------------------------------------------------------------------------
@@ -195,37 +169,39 @@ fn branches(given: Vec<v1::Branch>, limits: &Limits) -> Result<BTreeSet<Branch>,
     Ok(branches)
 }
 
-/// One call of a pipeline's frame.
-pub(crate) enum PipelineEntry<'a> {
-    /// A usual Submit, which is read without the generated types.
-    Submit(SubmitFields<'a>),
-    /// Any other.
-    Other(v1::PipelineCall),
-    /// A call that cannot be decoded: its id and the error.
-    Unreadable(u64, ServiceError),
-}
+/// One call of a pipeline's batch: its id, and the call or why it cannot be read.
+pub(crate) type PipelineEntry = (u64, Result<PipelineCall, ServiceError>);
 
-/// The calls of a `PipelineRequest`, in order.
+/// The calls of a batch, in order.
 ///
 /// # Errors
-/// The frame cannot be split into calls, one of them has no readable id, or there are too many.
-pub(crate) fn pipeline_calls(frame: &[u8]) -> Result<Vec<PipelineEntry<'_>>, ServiceError> {
-    let read = |entry| match read::pipeline_submit(entry) {
-        Some(submit) => Ok(PipelineEntry::Submit(submit)),
-        None => match v1::PipelineCall::decode(entry) {
-            Ok(call) => Ok(PipelineEntry::Other(call)),
-            Err(error) => {
-                let call_id = read::call_id(entry).ok_or_else(|| undecodable("calls", &error))?;
-                Ok(PipelineEntry::Unreadable(call_id, undecodable("call", &error)))
-            }
-        },
+/// One of them has no readable id, or there are too many.
+pub(crate) fn pipeline_calls(
+    calls: values::Batch<v1::PipelineCall>,
+) -> Result<Vec<PipelineEntry>, ServiceError> {
+    let known = |call: v1::PipelineCall| {
+        let unknown = || {
+            ServiceError::malformed("call", "it is missing, or of a kind that this coordinator does not know")
+        };
+        (call.call_id, call.call.ok_or_else(unknown))
     };
-    batch("calls", frame)?.into_iter().map(read).collect()
+    let decode = |entry: Bytes| match v1::PipelineCall::decode(&*entry) {
+        Ok(call) => Ok(known(call)),
+        Err(error) => {
+            // What is decoded before an error stays.
+            let mut id = CallId::default();
+            id.merge(entry).ok();
+            Ok((id.call_id.ok_or_else(|| undecodable("calls", &error))?, Err(undecodable("call", &error))))
+        }
+    };
+    match calls {
+        values::Batch::Encoded(encoded) => entries("calls", encoded)?.into_iter().map(decode).collect(),
+        values::Batch::Values(calls) => Ok(calls.into_iter().map(known).collect()),
+    }
 }
 
-/// The entries of a batch. They are field 1 in both directions of both streams.
-fn batch<'a>(field: &str, frame: &'a [u8]) -> Result<Vec<&'a [u8]>, ServiceError> {
-    let entries = read::entries(frame, 1).map_err(|error| undecodable(field, &error))?;
+/// The entries of a batch, unless there are too many.
+fn entries(field: &str, Entries { entries }: Entries) -> Result<Vec<Bytes>, ServiceError> {
     if entries.len() > BATCH_MESSAGES_MAX {
         let problem =
             format!("at most {BATCH_MESSAGES_MAX} are allowed in one batch, and {} came", entries.len());
@@ -297,40 +273,9 @@ pub(crate) fn description(submit: v1::SubmitRequest) -> Result<(TransactionId, D
 
 fn submitted(submit: v1::SubmitRequest, request: RequestId, limits: &Limits) -> Result<Call, ServiceError> {
     let id = id(submit.id)?;
-    let operations: Vec<OperationFields<'_>> = submit.operations.iter().map(operation_fields).collect();
-    let details = details(submit.details)?;
+    let mut details = details(submit.details)?;
     let (timeout, wait) = (timeout("timeout", submit.timeout, limits)?, wait(submit.wait)?);
-    one_shot(id, &operations, details, (timeout, wait), request, limits)
-}
-
-fn operation_fields(operation: &v1::Operation) -> OperationFields<'_> {
-    OperationFields {
-        branch: operation.branch,
-        resource: operation.resource.as_bytes(),
-        name: operation.name.as_bytes(),
-        payload: &operation.payload,
-    }
-}
-
-/// Converts a usual Submit.
-pub(crate) fn usual_submit(
-    submit: &SubmitFields<'_>,
-    request: RequestId,
-    limits: &Limits,
-) -> Result<Call, ServiceError> {
-    let timeout = submit.timeout.map_or(limits.timeout_default, |given| given.min(limits.timeout_max));
-    let wait = if submit.wait_decision { Wait::Decision } else { Wait::Finished };
-    one_shot(submit.id, &submit.operations, Details::default(), (timeout, wait), request, limits)
-}
-
-fn one_shot(
-    id: TransactionId,
-    operations: &[OperationFields<'_>],
-    mut details: Details,
-    (timeout, wait): (Duration, Wait),
-    request: RequestId,
-    limits: &Limits,
-) -> Result<Call, ServiceError> {
+    let operations = submit.operations;
     if operations.is_empty() || operations.len() > limits.branches_max {
         let problem = format!("1 to {} are allowed", limits.branches_max);
         return Err(ServiceError::malformed("operations", problem));
@@ -339,12 +284,12 @@ fn one_shot(
     if payloads > PAYLOADS_BYTES_MAX {
         return Err(ServiceError::malformed("operations.payload", "at most 262144 bytes in all are allowed"));
     }
-    details.digest = Some(digest(operations));
+    details.digest = Some(digest(&operations));
     let mut branches: Vec<SubmittedBranch> = Vec::with_capacity(operations.len());
     for operation in operations {
-        let resource = name("operations.resource", operation.resource)?;
+        let resource = name("operations.resource", &operation.resource)?;
         // Handler names follow the rules for resource names.
-        let name = name("operations.name", operation.name)?;
+        let name = name("operations.name", &operation.name)?;
         if operation.payload.len() > PAYLOAD_BYTES_MAX {
             return Err(ServiceError::malformed("operations.payload", "at most 65536 bytes are allowed"));
         }
@@ -367,19 +312,18 @@ fn one_shot(
 }
 
 /// Checks the name of a resource or a handler.
-fn name(field: &str, given: &[u8]) -> Result<ResourceName, ServiceError> {
-    let text = str::from_utf8(given).map_err(|error| ServiceError::malformed(field, error.to_string()))?;
+fn name(field: &str, text: &str) -> Result<ResourceName, ServiceError> {
     ResourceName::new(text).map_err(|error| ServiceError::malformed(field, error.to_string()))
 }
 
 /// Distinguishes one-shot requests (I8) by their operations. Each part is preceded by its length, so that different
 /// requests give different input. The log stores the digest, so it must never change.
-fn digest(operations: &[OperationFields<'_>]) -> [u8; 16] {
+fn digest(operations: &[v1::Operation]) -> [u8; 16] {
     use sha2::Digest;
     let mut hash = sha2::Sha256::new();
     for operation in operations {
         hash.update(operation.branch.to_be_bytes());
-        for part in [operation.resource, operation.name, operation.payload] {
+        for part in [operation.resource.as_bytes(), operation.name.as_bytes(), &operation.payload] {
             hash.update((part.len() as u64).to_be_bytes());
             hash.update(part);
         }

@@ -6,7 +6,6 @@ mod calls;
 mod of_participants;
 
 use crate::common::{Node, Participant, answer, vote, yes};
-use pactum_proto::frames::write;
 use pactum_proto::v1;
 use pactum_proto::v1::coordinator_message::Message as Down;
 use pactum_proto::v1::participant_message::Message as Up;
@@ -119,11 +118,7 @@ async fn a_call_that_cannot_be_decoded_is_answered_and_those_beside_it_too() {
     let get = v1::PipelineCall { call_id: 8, call: Some(v1::pipeline_call::Call::GetTransaction(get)) };
     // Field 2, the commit, is a number instead of a message.
     let broken = vec![1 << 3, 7, 2 << 3, 1];
-    let mut frame = Vec::new();
-    for call in [broken, get.encode_to_vec()] {
-        write::entry(&mut frame, 1, &call);
-    }
-    pipeline.send(frame).await;
+    pipeline.send([broken, get.encode_to_vec()]).await;
     for _ in 0..2 {
         let answer = pipeline.next().await;
         match (answer.call_id, answer.answer.unwrap()) {

@@ -57,7 +57,7 @@ use pactum_coordinator::{
 use pactum_guards::last_branch::LastBranches;
 use pactum_guards::panics::caught;
 use pactum_proto::v1;
-use pactum_proto::values::{Batch, CoordinatorMessage, ParticipantMessage};
+use pactum_proto::values::{CoordinatorMessage, ParticipantMessage};
 use pactum_timers::sdk::{EMBEDDED_READY, EMBEDDED_RESTART};
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
@@ -219,7 +219,7 @@ impl Services for Running {
         Box::pin(async move { Ok(tower_service::Service::call(&mut routes.ok_or(STOPPED)?, request).await?) })
     }
 
-    fn attach(&self, requests: mpsc::Receiver<Vec<ParticipantMessage>>) -> Opened<Batch<CoordinatorMessage>> {
+    fn attach(&self, requests: mpsc::Receiver<Vec<ParticipantMessage>>) -> Opened<Vec<CoordinatorMessage>> {
         self.with(|services| services.attach(requests)).ok_or_else(|| Status::unavailable(STOPPED))?
     }
 

@@ -1,121 +1,3 @@
-/// Generated client implementations.
-pub mod participants_service_client {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-        clippy::double_must_use,
-    )]
-    use tonic::codegen::*;
-    use tonic::codegen::http::Uri;
-    #[derive(Debug, Clone)]
-    pub struct ParticipantsServiceClient<T> {
-        inner: tonic::client::Grpc<T>,
-    }
-    impl ParticipantsServiceClient<tonic::transport::Channel> {
-        /// Attempt to create a new client by connecting to a given endpoint.
-        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
-        where
-            D: TryInto<tonic::transport::Endpoint>,
-            D::Error: Into<StdError>,
-        {
-            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
-            Ok(Self::new(conn))
-        }
-    }
-    impl<T> ParticipantsServiceClient<T>
-    where
-        T: tonic::client::GrpcService<tonic::body::Body>,
-        T::Error: Into<StdError>,
-        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
-        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
-    {
-        pub fn new(inner: T) -> Self {
-            let inner = tonic::client::Grpc::new(inner);
-            Self { inner }
-        }
-        pub fn with_origin(inner: T, origin: Uri) -> Self {
-            let inner = tonic::client::Grpc::with_origin(inner, origin);
-            Self { inner }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> ParticipantsServiceClient<InterceptedService<T, F>>
-        where
-            F: tonic::service::Interceptor,
-            T::ResponseBody: Default,
-            T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
-        {
-            ParticipantsServiceClient::new(InterceptedService::new(inner, interceptor))
-        }
-        /// Compress requests with the given encoding.
-        ///
-        /// This requires the server to support it otherwise it might respond with an
-        /// error.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.send_compressed(encoding);
-            self
-        }
-        /// Enable decompressing responses.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.accept_compressed(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_decoding_message_size(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_encoding_message_size(limit);
-            self
-        }
-        pub async fn attach(
-            &mut self,
-            request: impl tonic::IntoStreamingRequest<Message = crate::frames::Frame>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<crate::frames::Frame>>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::frames::Codec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/pactum.v1.ParticipantsService/Attach",
-            );
-            let mut req = request.into_streaming_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("pactum.v1.ParticipantsService", "Attach"));
-            self.inner.streaming(req, path, codec).await
-        }
-    }
-}
 /// Generated server implementations.
 pub mod participants_service_server {
     #![allow(
@@ -132,13 +14,13 @@ pub mod participants_service_server {
     pub trait ParticipantsService: std::marker::Send + std::marker::Sync + 'static {
         /// Server streaming response type for the Attach method.
         type AttachStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<crate::frames::Frame, tonic::Status>,
+                Item = std::result::Result<crate::v1::AttachResponse, tonic::Status>,
             >
             + std::marker::Send
             + 'static;
         async fn attach(
             &self,
-            request: tonic::Request<tonic::Streaming<crate::frames::Frame>>,
+            request: tonic::Request<tonic::Streaming<crate::batches::Entries>>,
         ) -> std::result::Result<tonic::Response<Self::AttachStream>, tonic::Status>;
     }
     #[derive(Debug)]
@@ -222,9 +104,9 @@ pub mod participants_service_server {
                     struct AttachSvc<T: ParticipantsService>(pub Arc<T>);
                     impl<
                         T: ParticipantsService,
-                    > tonic::server::StreamingService<crate::frames::Frame>
+                    > tonic::server::StreamingService<crate::batches::Entries>
                     for AttachSvc<T> {
-                        type Response = crate::frames::Frame;
+                        type Response = crate::v1::AttachResponse;
                         type ResponseStream = T::AttachStream;
                         type Future = BoxFuture<
                             tonic::Response<Self::ResponseStream>,
@@ -233,7 +115,7 @@ pub mod participants_service_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                tonic::Streaming<crate::frames::Frame>,
+                                tonic::Streaming<crate::batches::Entries>,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -250,7 +132,7 @@ pub mod participants_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AttachSvc(inner);
-                        let codec = crate::frames::Codec::default();
+                        let codec = ::tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,

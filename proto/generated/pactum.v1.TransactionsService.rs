@@ -1,243 +1,3 @@
-/// Generated client implementations.
-pub mod transactions_service_client {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-        clippy::double_must_use,
-    )]
-    use tonic::codegen::*;
-    use tonic::codegen::http::Uri;
-    #[derive(Debug, Clone)]
-    pub struct TransactionsServiceClient<T> {
-        inner: tonic::client::Grpc<T>,
-    }
-    impl TransactionsServiceClient<tonic::transport::Channel> {
-        /// Attempt to create a new client by connecting to a given endpoint.
-        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
-        where
-            D: TryInto<tonic::transport::Endpoint>,
-            D::Error: Into<StdError>,
-        {
-            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
-            Ok(Self::new(conn))
-        }
-    }
-    impl<T> TransactionsServiceClient<T>
-    where
-        T: tonic::client::GrpcService<tonic::body::Body>,
-        T::Error: Into<StdError>,
-        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
-        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
-    {
-        pub fn new(inner: T) -> Self {
-            let inner = tonic::client::Grpc::new(inner);
-            Self { inner }
-        }
-        pub fn with_origin(inner: T, origin: Uri) -> Self {
-            let inner = tonic::client::Grpc::with_origin(inner, origin);
-            Self { inner }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> TransactionsServiceClient<InterceptedService<T, F>>
-        where
-            F: tonic::service::Interceptor,
-            T::ResponseBody: Default,
-            T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
-        {
-            TransactionsServiceClient::new(InterceptedService::new(inner, interceptor))
-        }
-        /// Compress requests with the given encoding.
-        ///
-        /// This requires the server to support it otherwise it might respond with an
-        /// error.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.send_compressed(encoding);
-            self
-        }
-        /// Enable decompressing responses.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.accept_compressed(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_decoding_message_size(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_encoding_message_size(limit);
-            self
-        }
-        pub async fn begin(
-            &mut self,
-            request: impl tonic::IntoRequest<crate::v1::BeginRequest>,
-        ) -> std::result::Result<
-            tonic::Response<crate::v1::BeginResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = ::tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/pactum.v1.TransactionsService/Begin",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("pactum.v1.TransactionsService", "Begin"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn submit(
-            &mut self,
-            request: impl tonic::IntoRequest<crate::v1::SubmitRequest>,
-        ) -> std::result::Result<
-            tonic::Response<crate::v1::SubmitResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = ::tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/pactum.v1.TransactionsService/Submit",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("pactum.v1.TransactionsService", "Submit"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn commit(
-            &mut self,
-            request: impl tonic::IntoRequest<crate::v1::CommitRequest>,
-        ) -> std::result::Result<
-            tonic::Response<crate::v1::CommitResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = ::tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/pactum.v1.TransactionsService/Commit",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("pactum.v1.TransactionsService", "Commit"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn abort(
-            &mut self,
-            request: impl tonic::IntoRequest<crate::v1::AbortRequest>,
-        ) -> std::result::Result<
-            tonic::Response<crate::v1::AbortResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = ::tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/pactum.v1.TransactionsService/Abort",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("pactum.v1.TransactionsService", "Abort"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn get_transaction(
-            &mut self,
-            request: impl tonic::IntoRequest<crate::v1::GetTransactionRequest>,
-        ) -> std::result::Result<
-            tonic::Response<crate::v1::GetTransactionResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = ::tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/pactum.v1.TransactionsService/GetTransaction",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("pactum.v1.TransactionsService", "GetTransaction"),
-                );
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn pipeline(
-            &mut self,
-            request: impl tonic::IntoStreamingRequest<Message = crate::frames::Frame>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<crate::frames::Frame>>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::frames::Codec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/pactum.v1.TransactionsService/Pipeline",
-            );
-            let mut req = request.into_streaming_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("pactum.v1.TransactionsService", "Pipeline"));
-            self.inner.streaming(req, path, codec).await
-        }
-    }
-}
 /// Generated server implementations.
 pub mod transactions_service_server {
     #![allow(
@@ -289,13 +49,13 @@ pub mod transactions_service_server {
         >;
         /// Server streaming response type for the Pipeline method.
         type PipelineStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<crate::frames::Frame, tonic::Status>,
+                Item = std::result::Result<crate::v1::PipelineResponse, tonic::Status>,
             >
             + std::marker::Send
             + 'static;
         async fn pipeline(
             &self,
-            request: tonic::Request<tonic::Streaming<crate::frames::Frame>>,
+            request: tonic::Request<tonic::Streaming<crate::batches::Entries>>,
         ) -> std::result::Result<tonic::Response<Self::PipelineStream>, tonic::Status>;
     }
     #[derive(Debug)]
@@ -605,9 +365,9 @@ pub mod transactions_service_server {
                     struct PipelineSvc<T: TransactionsService>(pub Arc<T>);
                     impl<
                         T: TransactionsService,
-                    > tonic::server::StreamingService<crate::frames::Frame>
+                    > tonic::server::StreamingService<crate::batches::Entries>
                     for PipelineSvc<T> {
-                        type Response = crate::frames::Frame;
+                        type Response = crate::v1::PipelineResponse;
                         type ResponseStream = T::PipelineStream;
                         type Future = BoxFuture<
                             tonic::Response<Self::ResponseStream>,
@@ -616,7 +376,7 @@ pub mod transactions_service_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                tonic::Streaming<crate::frames::Frame>,
+                                tonic::Streaming<crate::batches::Entries>,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -633,7 +393,7 @@ pub mod transactions_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = PipelineSvc(inner);
-                        let codec = crate::frames::Codec::default();
+                        let codec = ::tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,

@@ -1,7 +1,7 @@
 //! Compiles `../pactum/v1/*.proto`. protox parses them in Rust, so that no `protoc` is needed, and the descriptor set
 //! is kept for the reflection service.
 //!
-//! The two services with streams are generated a second time, with frames as messages: see `../src/frames.rs`.
+//! The two services with streams get a second server, which leaves the entries of a batch encoded: see `../src/batches.rs`.
 
 use std::path::PathBuf;
 use std::{env, fs};
@@ -24,8 +24,8 @@ const FILES: [&str; 11] = [
     "pactum/v1/snapshots.proto",
 ];
 
-/// The services whose streams carry the frequent messages.
-const FRAMED: [&str; 2] = ["ParticipantsService", "TransactionsService"];
+/// The services whose streams carry batches.
+const BATCHED: [&str; 2] = ["ParticipantsService", "TransactionsService"];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     for file in FILES {
@@ -37,36 +37,31 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let out = PathBuf::from(env::var("OUT_DIR")?);
     fs::write(out.join("pactum.v1.bin"), descriptors.encode_to_vec())?;
     let services = descriptors.file.iter().flat_map(|file| &file.service);
-    let framed: Vec<Service> =
-        services.filter(|service| FRAMED.contains(&service.name())).map(framed).collect();
-    Builder::new().compile(&framed);
+    let batched: Vec<Service> =
+        services.filter(|service| BATCHED.contains(&service.name())).map(batched).collect();
+    Builder::new().build_client(false).compile(&batched);
     tonic_prost_build::configure().compile_fds(descriptors)?;
     Ok(())
 }
 
-/// The same service, with frames as the messages of its streams.
-fn framed(service: &ServiceDescriptorProto) -> Service {
+/// The same service, with encoded entries as the input of its streams.
+fn batched(service: &ServiceDescriptorProto) -> Service {
     let builder = Service::builder().name(service.name()).package("pactum.v1");
     let builder =
-        service.method.iter().fold(builder, |builder, method| builder.method(framed_method(method)));
+        service.method.iter().fold(builder, |builder, method| builder.method(batched_method(method)));
     builder.build()
 }
 
-fn framed_method(method: &MethodDescriptorProto) -> Method {
+fn batched_method(method: &MethodDescriptorProto) -> Method {
     let is_stream = method.client_streaming() && method.server_streaming();
-    let (codec, types) = if is_stream {
-        ("crate::frames::Codec", ["crate::frames::Frame".to_owned(), "crate::frames::Frame".to_owned()])
-    } else {
-        let path = |name: &str| format!("crate::v1::{}", name.rsplit('.').next().unwrap_or(name));
-        ("::tonic_prost::ProstCodec", [path(method.input_type()), path(method.output_type())])
-    };
-    let [input, output] = types;
+    let path = |name: &str| format!("crate::v1::{}", name.rsplit('.').next().unwrap_or(name));
+    let input = if is_stream { "crate::batches::Entries".to_owned() } else { path(method.input_type()) };
     let builder = Method::builder()
         .name(snake_case(method.name()))
         .route_name(method.name())
         .input_type(input)
-        .output_type(output)
-        .codec_path(codec);
+        .output_type(path(method.output_type()))
+        .codec_path("::tonic_prost::ProstCodec");
     if is_stream { builder.client_streaming().server_streaming().build() } else { builder.build() }
 }
 

@@ -5,7 +5,7 @@
 //! * [`convert`]: converts between the wire and the core, and checks every value from outside;
 //! * [`audit`]: the entries of the audit and their chain of hashes;
 //! * [`features`]: the kinds of message that this version knows and the first release did not;
-//! * [`frames`]: the usual messages of the two streams, without the generated types;
+//! * [`batches`]: servers of the two streams that leave it to their caller to decode each message of a batch;
 //! * [`error`]: the table of public errors;
 //! * [`hello`]: how a participant introduces itself;
 //! * [`headers`]: the two headers that carry a transaction through calls of services;
@@ -18,12 +18,12 @@
 #[doc(hidden)]
 pub mod advice;
 pub mod audit;
+pub mod batches;
 pub mod convert;
 pub mod error;
 #[doc(hidden)]
 pub mod failure;
 pub mod features;
-pub mod frames;
 pub mod headers;
 pub mod hello;
 pub mod limits;

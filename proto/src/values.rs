@@ -1,6 +1,6 @@
 //! The messages of a participant's stream as Rust values, before any encoding.
 //!
-//! Both sides queue their messages in this form. A stream over the network encodes them into [frames](crate::frames).
+//! Both sides queue their messages in this form. A stream over the network converts them into the generated types.
 //! If participant and coordinator are in the same process, the values are passed on without encoding.
 //!
 //! The messages of an ordinary commit use the types of `pactum_core`, and are valid by construction, so they need no
@@ -9,13 +9,13 @@
 
 use std::time::Duration;
 
+use pactum_core::coordinator::Operation;
 use pactum_core::id::{Branch, TransactionId};
 use pactum_core::outcome::BranchOutcome;
 use pactum_core::vote::{Evidence, Vote};
 use prost::Message as _;
 
-use crate::frames::read::ToParticipant;
-use crate::frames::{Frame, write};
+use crate::batches::Entries;
 use crate::v1;
 use crate::v1::{coordinator_message, participant_message};
 
@@ -25,8 +25,8 @@ const FIXED_BYTES_MAX: usize = 128;
 /// The messages that arrive together on a stream.
 #[derive(Debug)]
 pub enum Batch<M> {
-    /// A frame of encoded messages that came over the network.
-    Encoded(Frame),
+    /// Encoded messages that came over the network.
+    Encoded(Entries),
     /// Messages that came from the same process.
     Values(Vec<M>),
 }
@@ -69,35 +69,16 @@ impl ParticipantMessage {
             Vote::Commit(evidence) if !id.gid.is_nil() && is_valid(&evidence) => {
                 Self::VoteCommit(id, branch, evidence)
             }
-            Vote::Commit(_) | Vote::ReadOnly | Vote::Abort(_) => {
-                let vote =
-                    v1::Vote { id: Some(id.into()), branch: Some(branch.into()), vote: Some(vote.into()) };
-                participant_message::Message::Vote(vote).into()
-            }
+            Vote::Commit(_) | Vote::ReadOnly | Vote::Abort(_) => generated_vote(id, branch, vote).into(),
         }
     }
 
     /// Creates the message that reports how a branch has ended.
     pub fn finished(id: TransactionId, branch: Branch, outcome: BranchOutcome) -> Self {
         if id.gid.is_nil() {
-            let (id, branch) = (Some(id.into()), Some(branch.into()));
-            let finished = v1::Finished { id, branch, outcome: v1::BranchOutcome::from(outcome).into() };
-            return participant_message::Message::Finished(finished).into();
+            return generated_finished(id, branch, outcome).into();
         }
         Self::Finished(id, branch, outcome)
-    }
-
-    /// Encodes the message as the protobuf type `ParticipantMessage`.
-    pub fn encode(&self) -> Vec<u8> {
-        match self {
-            Self::Enlist { call_id, id, branch, time_left } => {
-                let message = Some(generated_enlist(*call_id, *id, branch.clone(), *time_left));
-                v1::ParticipantMessage { message }.encode_to_vec()
-            }
-            Self::VoteCommit(id, branch, evidence) => write::vote_commit(*id, branch, evidence),
-            Self::Finished(id, branch, outcome) => write::finished(*id, branch, outcome),
-            Self::Other(message) => message.encode_to_vec(),
-        }
     }
 
     /// An upper bound for the length of the encoded message.
@@ -122,55 +103,71 @@ impl From<participant_message::Message> for ParticipantMessage {
     }
 }
 
+impl From<ParticipantMessage> for v1::ParticipantMessage {
+    fn from(message: ParticipantMessage) -> Self {
+        let message = match message {
+            ParticipantMessage::Enlist { call_id, id, branch, time_left } => {
+                generated_enlist(call_id, id, branch, time_left)
+            }
+            ParticipantMessage::VoteCommit(id, branch, evidence) => {
+                generated_vote(id, branch, Vote::Commit(evidence))
+            }
+            ParticipantMessage::Finished(id, branch, outcome) => generated_finished(id, branch, outcome),
+            ParticipantMessage::Other(message) => return *message,
+        };
+        Self { message: Some(message) }
+    }
+}
+
+/// What a coordinator tells a branch to do.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Order {
+    /// Asks for a vote.
+    Prepare {
+        /// The transaction.
+        id: TransactionId,
+        /// The branch.
+        branch: Branch,
+        /// The operation to execute first.
+        operation: Option<Operation>,
+        /// Commit at once through the marker.
+        one_phase: bool,
+        /// Time until the transaction's deadline.
+        time_left: Duration,
+        /// The `traceparent` of the request; may be empty.
+        traceparent: String,
+    },
+    /// The decision is commit.
+    Commit(TransactionId, Branch, Evidence),
+    /// The decision is abort.
+    Abort(TransactionId, Branch),
+}
+
 /// A message of a coordinator to a participant.
 #[derive(Clone, Debug, PartialEq)]
 pub enum CoordinatorMessage {
     /// The answer that a branch was added to its transaction. It has the `call_id` of the `Enlist` request.
     Enlisted(u64),
     /// An order to prepare, commit or abort a branch.
-    Order(ToParticipant),
+    Order(Order),
     /// Any other message.
     Other(Box<v1::CoordinatorMessage>),
 }
 
 impl CoordinatorMessage {
-    /// Encodes the message as the protobuf type `CoordinatorMessage`.
-    pub fn encode(&self) -> Vec<u8> {
-        match self {
-            Self::Enlisted(call_id) => {
-                let answer = v1::EnlistAnswer { call_id: *call_id, error: None };
-                v1::CoordinatorMessage { message: Some(coordinator_message::Message::EnlistAnswer(answer)) }
-                    .encode_to_vec()
-            }
-            Self::Order(ToParticipant::Prepare {
-                id,
-                branch,
-                operation,
-                one_phase,
-                time_left,
-                traceparent,
-            }) => write::prepare(*id, branch, operation.as_ref(), *one_phase, *time_left, traceparent),
-            Self::Order(ToParticipant::Commit(id, branch, evidence)) => write::commit(*id, branch, evidence),
-            Self::Order(ToParticipant::Abort(id, branch)) => write::abort(*id, branch),
-            Self::Other(message) => message.encode_to_vec(),
-        }
-    }
-
     /// An upper bound for the length of the encoded message.
     pub fn bytes_max(&self) -> usize {
         match self {
             Self::Enlisted(_) => 16,
-            Self::Order(ToParticipant::Prepare { branch, operation, traceparent, .. }) => {
+            Self::Order(Order::Prepare { branch, operation, traceparent, .. }) => {
                 // The encoded operation repeats the resource's name, so count that name again.
                 let operation = operation
                     .as_ref()
                     .map(|it| branch.resource.as_str().len() + it.name.len() + it.payload.len());
                 bytes_with(branch) + operation.unwrap_or(0) + traceparent.len()
             }
-            Self::Order(ToParticipant::Commit(_, branch, evidence)) => {
-                bytes_with(branch) + bytes_of(evidence)
-            }
-            Self::Order(ToParticipant::Abort(_, branch)) => bytes_with(branch),
+            Self::Order(Order::Commit(_, branch, evidence)) => bytes_with(branch) + bytes_of(evidence),
+            Self::Order(Order::Abort(_, branch)) => bytes_with(branch),
             Self::Other(message) => message.encoded_len(),
         }
     }
@@ -182,13 +179,61 @@ impl From<coordinator_message::Message> for CoordinatorMessage {
     }
 }
 
-/// Joins encoded messages into an `AttachRequest` or an `AttachResponse`.
-pub fn frame(messages: impl ExactSizeIterator<Item = Vec<u8>>) -> Frame {
-    let mut frame = Vec::with_capacity(messages.len() * FIXED_BYTES_MAX);
-    for message in messages {
-        write::entry(&mut frame, 1, &message);
+impl From<CoordinatorMessage> for v1::CoordinatorMessage {
+    fn from(message: CoordinatorMessage) -> Self {
+        use coordinator_message::Message;
+        let message = match message {
+            CoordinatorMessage::Enlisted(call_id) => {
+                Message::EnlistAnswer(v1::EnlistAnswer { call_id, error: None })
+            }
+            CoordinatorMessage::Order(Order::Prepare {
+                id,
+                branch,
+                operation,
+                one_phase,
+                time_left,
+                traceparent,
+            }) => {
+                let operation = operation.map(|operation| v1::Operation {
+                    branch: branch.id.number(),
+                    resource: branch.resource.to_string(),
+                    name: operation.name.to_string(),
+                    payload: operation.payload.to_vec(),
+                });
+                let (id, branch, time_left) =
+                    (Some(id.into()), Some(branch.into()), time_left.try_into().ok());
+                Message::Prepare(v1::Prepare { id, branch, operation, one_phase, time_left, traceparent })
+            }
+            CoordinatorMessage::Order(Order::Commit(id, branch, evidence)) => Message::Commit(v1::Commit {
+                id: Some(id.into()),
+                branch: Some(branch.into()),
+                evidence: Some(evidence.into()),
+            }),
+            CoordinatorMessage::Order(Order::Abort(id, branch)) => {
+                Message::Abort(v1::Abort { id: Some(id.into()), branch: Some(branch.into()) })
+            }
+            CoordinatorMessage::Other(message) => return *message,
+        };
+        Self { message: Some(message) }
     }
-    frame.into()
+}
+
+fn generated_vote(id: TransactionId, branch: Branch, vote: Vote) -> participant_message::Message {
+    let (id, branch) = (Some(id.into()), Some(branch.into()));
+    participant_message::Message::Vote(v1::Vote { id, branch, vote: Some(vote.into()) })
+}
+
+fn generated_finished(
+    id: TransactionId,
+    branch: Branch,
+    outcome: BranchOutcome,
+) -> participant_message::Message {
+    let (id, branch) = (Some(id.into()), Some(branch.into()));
+    participant_message::Message::Finished(v1::Finished {
+        id,
+        branch,
+        outcome: v1::BranchOutcome::from(outcome).into(),
+    })
 }
 
 fn generated_enlist(
@@ -223,7 +268,6 @@ fn bytes_of(evidence: &Evidence) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use pactum_core::coordinator::Operation;
     use pactum_core::id::{BranchId, Gid, Incarnation, InstanceId, ResourceName};
     use uuid::Uuid;
 
@@ -247,25 +291,24 @@ mod tests {
             ParticipantMessage::vote(ID, branch(), Vote::Commit(evidence.clone())),
             ParticipantMessage::finished(ID, branch(), BranchOutcome::Committed),
         ] {
-            assert!(message.encode().len() <= message.bytes_max(), "{message:?}");
+            assert!(
+                v1::ParticipantMessage::from(message.clone()).encoded_len() <= message.bytes_max(),
+                "{message:?}"
+            );
         }
 
         let operation = Some(Operation { name: "n".repeat(64).into(), payload: vec![7; 65_536].into() });
         let traceparent = "t".repeat(200);
-        let prepare = ToParticipant::Prepare {
-            id: ID,
-            branch: branch(),
-            operation,
-            one_phase: true,
-            time_left,
-            traceparent,
-        };
-        let orders =
-            [prepare, ToParticipant::Commit(ID, branch(), evidence), ToParticipant::Abort(ID, branch())];
+        let prepare =
+            Order::Prepare { id: ID, branch: branch(), operation, one_phase: true, time_left, traceparent };
+        let orders = [prepare, Order::Commit(ID, branch(), evidence), Order::Abort(ID, branch())];
         for message in
             orders.map(CoordinatorMessage::Order).into_iter().chain([CoordinatorMessage::Enlisted(u64::MAX)])
         {
-            assert!(message.encode().len() <= message.bytes_max(), "{message:?}");
+            assert!(
+                v1::CoordinatorMessage::from(message.clone()).encoded_len() <= message.bytes_max(),
+                "{message:?}"
+            );
         }
     }
 

@@ -2,5 +2,4 @@
 
 #![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
 
-mod frames;
 mod released;

@@ -64,7 +64,7 @@ impl Peer {
 
     async fn next(&mut self) -> Down {
         let batch = soon(self.messages.next()).await.unwrap().unwrap();
-        wire::decoded(batch.first().unwrap()).message.unwrap()
+        v1::CoordinatorMessage::from(batch[0].clone()).message.unwrap()
     }
 
     async fn examine(&mut self) -> v1::Examine {

@@ -11,8 +11,8 @@ use pactum_core::coordinator::{Event, Operation, SubmittedBranch, Wait};
 use pactum_core::id::{Branch, BranchId, Gid, Incarnation, InstanceId, ResourceName, TransactionId};
 use pactum_core::outcome::{BranchOutcome, Details};
 use pactum_core::vote::{Evidence, Vote};
-use pactum_proto::frames::participants_service_server::{ParticipantsService, ParticipantsServiceServer};
-use pactum_proto::frames::transactions_service_server::{TransactionsService, TransactionsServiceServer};
+use pactum_proto::batches::participants_service_server::{ParticipantsService, ParticipantsServiceServer};
+use pactum_proto::batches::transactions_service_server::{TransactionsService, TransactionsServiceServer};
 use tokio::sync::Semaphore;
 use uuid::Uuid;
 

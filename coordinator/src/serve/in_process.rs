@@ -43,10 +43,10 @@ impl InProcess {
     pub fn attach(
         &self,
         requests: mpsc::Receiver<Vec<ParticipantMessage>>,
-    ) -> Opened<Batch<CoordinatorMessage>> {
+    ) -> Opened<Vec<CoordinatorMessage>> {
         let inbound = ReceiverStream::new(requests).map(|messages| Ok(Batch::Values(messages)));
         let response = self.participants.open(inbound.boxed(), String::new(), None)?;
-        Ok(response.map(|drain| drain.map_ok(Batch::Values).err_into().boxed()))
+        Ok(response.map(|drain| drain.err_into().boxed()))
     }
 
     /// Opens an application's stream, like the gRPC call `Pipeline`. If the coordinator is stopping, the application
@@ -57,6 +57,6 @@ impl InProcess {
     pub fn pipeline(&self, requests: mpsc::Receiver<v1::PipelineRequest>) -> Opened<v1::PipelineResponse> {
         let inbound = ReceiverStream::new(requests).map(|request| Ok(Batch::Values(request.calls)));
         let response = self.transactions.open_pipeline(inbound.boxed(), None, true)?;
-        Ok(response.map(|drain| drain.map_ok(wire::to_local_application).err_into().boxed()))
+        Ok(response.map(|drain| drain.map_ok(wire::to_application).err_into().boxed()))
     }
 }

@@ -3,9 +3,10 @@
 
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
-use pactum_proto::frames::Frame;
-use pactum_proto::frames::participants_service_server::ParticipantsService;
-use pactum_proto::values::{self, Batch, ParticipantMessage};
+use pactum_proto::batches::Entries;
+use pactum_proto::batches::participants_service_server::ParticipantsService;
+use pactum_proto::v1;
+use pactum_proto::values::{Batch, ParticipantMessage};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::access::caller::Caller;
@@ -39,17 +40,18 @@ impl Participants {
 
 #[tonic::async_trait]
 impl ParticipantsService for Participants {
-    type AttachStream = BoxStream<'static, Result<Frame, Status>>;
+    type AttachStream = BoxStream<'static, Result<v1::AttachResponse, Status>>;
 
     async fn attach(
         &self,
-        request: Request<Streaming<Frame>>,
+        request: Request<Streaming<Entries>>,
     ) -> Result<Response<Self::AttachStream>, Status> {
         let peer = peer(&request).map_or_else(String::new, |address| address.to_string());
         let caller = request.extensions().get::<Caller>().cloned();
         let response = self.open(request.into_inner().map_ok(Batch::Encoded).boxed(), peer, caller)?;
-        Ok(response.map(|drain| {
-            drain.map(|batch| Ok(values::frame(batch?.iter().map(ToParticipant::encode)))).boxed()
-        }))
+        let join = |batch: Vec<ToParticipant>| v1::AttachResponse {
+            messages: batch.into_iter().map(Into::into).collect(),
+        };
+        Ok(response.map(|drain| drain.map_ok(join).err_into().boxed()))
     }
 }

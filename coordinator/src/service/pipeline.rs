@@ -6,7 +6,6 @@ use futures::StreamExt as _;
 use pactum_core::coordinator::{Answer, RequestId, TransactionOutcome};
 use pactum_core::id::Gid;
 use pactum_proto::v1;
-use pactum_proto::values::Batch;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_stream::wrappers::WatchStream;
 use tonic::{Response, Status};
@@ -77,14 +76,7 @@ impl Pipeline {
                 Some(standing) = changes.next() => open = self.welcome(&standing),
                 batch = inbound.next() => {
                     let Some(batch) = batch else { break };
-                    let frame;
-                    let calls = match batch.map_err(|status| ServiceError::from_stream(&status))? {
-                        Batch::Encoded(encoded) => {
-                            frame = encoded;
-                            wire::pipeline_calls(&frame.0)?
-                        }
-                        Batch::Values(calls) => calls.into_iter().map(PipelineEntry::Other).collect(),
-                    };
+                    let calls = wire::pipeline_calls(batch.map_err(|status| ServiceError::from_stream(&status))?)?;
                     if calls.is_empty() && lifecycle.is_draining() {
                         drop(awaited.take());
                     }
@@ -112,7 +104,7 @@ impl Pipeline {
     }
 
     /// Passes on one batch. A malformed call gets an error as its answer; the others are not affected.
-    async fn batch(&self, calls: Vec<PipelineEntry<'_>>) -> Result<(), ServiceError> {
+    async fn batch(&self, calls: Vec<PipelineEntry>) -> Result<(), ServiceError> {
         let mut inputs: Vec<(Gid, Input)> = Vec::with_capacity(calls.len());
         for call in calls {
             let call = self.read(call);
@@ -130,25 +122,13 @@ impl Pipeline {
         Ok(())
     }
 
-    fn read(&self, call: PipelineEntry<'_>) -> Read {
-        let call_id = match &call {
-            PipelineEntry::Submit(submit) => submit.call_id,
-            PipelineEntry::Other(call) => call.call_id,
-            PipelineEntry::Unreadable(call_id, _) => *call_id,
-        };
+    fn read(&self, (call_id, call): PipelineEntry) -> Read {
         let transactions = &self.transactions;
         let name = transactions.shards.draw_request();
-        let event = transactions.lifecycle.serves().and_then(|()| match call {
-            PipelineEntry::Submit(submit) => {
-                wire::usual_submit(&submit, name, &transactions.limits).map(Some)
-            }
-            PipelineEntry::Other(call) => {
-                let unknown = "it is missing, or of a kind that this coordinator does not know";
-                let call = call.call.ok_or_else(|| ServiceError::malformed("call", unknown))?;
-                transactions.read(call, name, self.caller.as_ref())
-            }
-            PipelineEntry::Unreadable(_, error) => Err(error),
-        });
+        let event = transactions
+            .lifecycle
+            .serves()
+            .and_then(|()| transactions.read(call?, name, self.caller.as_ref()));
         let event =
             event.and_then(|call| match self.caller.as_ref().zip(call.as_ref().map(|call| call.gid)) {
                 Some((caller, gid)) => caller.owns(gid).map(|()| call),

@@ -9,8 +9,8 @@ use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
 use pactum_core::coordinator::{Answer, Event, RequestId, TransactionOutcome};
 use pactum_core::id::TransactionId;
-use pactum_proto::frames::Frame;
-use pactum_proto::frames::transactions_service_server::TransactionsService;
+use pactum_proto::batches::Entries;
+use pactum_proto::batches::transactions_service_server::TransactionsService;
 use pactum_proto::v1;
 use pactum_proto::values::Batch;
 use parking_lot::Mutex;
@@ -172,17 +172,17 @@ impl TransactionsService for Transactions {
         Ok(Response::new(v1::GetTransactionResponse { outcome: Some(self.outcome(call, caller).await?) }))
     }
 
-    type PipelineStream = BoxStream<'static, Result<Frame, Status>>;
+    type PipelineStream = BoxStream<'static, Result<v1::PipelineResponse, Status>>;
 
     async fn pipeline(
         &self,
-        request: Request<Streaming<Frame>>,
+        request: Request<Streaming<Entries>>,
     ) -> Result<Response<Self::PipelineStream>, Status> {
         let caller = caller(&request);
         let releases = request.metadata().contains_key(pactum_proto::headers::RELEASES_HEADER);
         let response =
             self.open_pipeline(request.into_inner().map_ok(Batch::Encoded).boxed(), caller, releases)?;
-        Ok(response.map(|drain| drain.map(|batch| Ok(wire::to_application(&batch?))).boxed()))
+        Ok(response.map(|drain| drain.map_ok(wire::to_application).err_into().boxed()))
     }
 }
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 use pactum_core::coordinator::{Answer, InquiryAnswer, Operation, TransactionOutcome};
 use pactum_core::id::{Branch, BranchId, TransactionId};
 use pactum_core::vote::Evidence;
-use pactum_proto::frames::read::ToParticipant as Order;
 use pactum_proto::v1::coordinator_message::Message as ToParticipantMessage;
+use pactum_proto::values::Order;
 use pactum_proto::{features, v1};
 use tokio::sync::OwnedSemaphorePermit;
 

@@ -9,15 +9,14 @@ use pactum_core::coordinator::Event;
 use pactum_core::deadlock::{LockHolder, LockWait};
 use pactum_core::id::{Branch, BranchId, Gid, ResourceName, TransactionId};
 use pactum_core::vote::{AbortReason, Evidence, Vote};
-use pactum_proto::frames::read;
 use pactum_proto::hello::Hello;
 use pactum_proto::v1;
 use pactum_proto::v1::participant_message::Message;
-use pactum_proto::values::{self, Batch, ParticipantMessage};
+use pactum_proto::values::{Batch, ParticipantMessage};
 use prost::Message as _;
 
 use super::examined::{self, Answer};
-use super::{batch, branch, id, need, undecodable};
+use super::{branch, entries, id, need, undecodable};
 use crate::error::ServiceError;
 
 /// A message from a participant.
@@ -130,10 +129,10 @@ pub(crate) type Read = Result<FromParticipant, Box<Refused>>;
 /// The messages of a batch, in order.
 ///
 /// # Errors
-/// A frame cannot be split into messages, or has too many.
+/// There are too many.
 pub(crate) fn participant_messages(messages: Batch<ParticipantMessage>) -> Result<Vec<Read>, ServiceError> {
     Ok(match messages {
-        Batch::Encoded(frame) => batch("messages", &frame.0)?.into_iter().map(message).collect(),
+        Batch::Encoded(encoded) => entries("messages", encoded)?.iter().map(|entry| message(entry)).collect(),
         Batch::Values(values) => values.into_iter().map(value).collect(),
     })
 }
@@ -143,20 +142,20 @@ pub(crate) fn participant_messages(messages: Batch<ParticipantMessage>) -> Resul
 /// # Errors
 /// It does not begin with a valid Hello.
 pub(crate) fn opening(messages: Batch<ParticipantMessage>) -> Result<(Hello, Vec<Read>), ServiceError> {
-    // A stream has only one such batch, so it is always read as a frame.
-    let frame = match messages {
-        Batch::Encoded(frame) => frame,
-        Batch::Values(values) => values::frame(values.iter().map(ParticipantMessage::encode)),
+    // A stream has only one such batch, so it is always read as encoded entries.
+    let encode = |value| v1::ParticipantMessage::from(value).encode_to_vec().into();
+    let entries = match messages {
+        Batch::Encoded(encoded) => entries("messages", encoded)?,
+        Batch::Values(values) => values.into_iter().map(encode).collect(),
     };
-    let entries = batch("messages", &frame.0)?;
     let (first, rest) = entries
         .split_first()
         .ok_or_else(|| ServiceError::malformed("messages", "the first message must be a hello"))?;
-    let first = v1::ParticipantMessage::decode(*first).map_err(|error| undecodable("hello", &error))?;
+    let first = v1::ParticipantMessage::decode(&**first).map_err(|error| undecodable("hello", &error))?;
     let Some(Message::Hello(given)) = first.message else {
         return Err(ServiceError::malformed("messages", "the first message must be a hello"));
     };
-    Ok((given.try_into()?, rest.iter().copied().map(message).collect()))
+    Ok((given.try_into()?, rest.iter().map(|entry| message(entry)).collect()))
 }
 
 fn value(message: ParticipantMessage) -> Read {
@@ -178,23 +177,14 @@ fn value(message: ParticipantMessage) -> Read {
 }
 
 fn message(entry: &[u8]) -> Read {
-    match read::participant_message(entry) {
-        Some(read::FromParticipant::Vote(id, branch, vote)) => {
-            return Ok(FromParticipant::Fact(id.gid, Event::VoteReceived { id, branch, vote }));
-        }
-        Some(read::FromParticipant::Finished(id, branch, outcome)) => {
-            return Ok(FromParticipant::Fact(id.gid, Event::BranchFinished { id, branch, outcome }));
-        }
-        None => {}
-    }
     let decode = || v1::ParticipantMessage::decode(entry);
     let decoded = decode().map_err(|error| Refused::unread(None, undecodable("message", &error)))?;
     let Some(given) = decoded.message else {
-        let problem = match read::kind(entry) {
-            Some(kind) => {
+        let problem = match prost::encoding::decode_key(&mut &*entry) {
+            Ok((kind, _)) => {
                 format!("this coordinator does not know kind {kind}: it is older than the participant")
             }
-            None => "it is empty".to_owned(),
+            Err(_) => "it is empty".to_owned(),
         };
         return Err(Refused::unread(None, ServiceError::malformed("message", problem)));
     };

@@ -17,6 +17,7 @@ mod node;
 mod participant;
 pub mod pass_on;
 pub mod records;
+mod stream;
 
 use std::sync::Arc;
 use std::time::Duration;

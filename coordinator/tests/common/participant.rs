@@ -3,14 +3,12 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Mutex;
 
-use pactum_proto::frames::Frame;
-use pactum_proto::frames::participants_service_client::ParticipantsServiceClient;
+use pactum_proto::batches::Entries;
 use pactum_proto::v1::coordinator_message::Message as Down;
 use pactum_proto::v1::participant_message::Message as Up;
 use pactum_proto::{features, v1};
 use prost::Message as _;
 use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 use uuid::Uuid;
 
@@ -22,8 +20,8 @@ pub struct Participant {
     pub resource: String,
     pub marker: bool,
     pub welcome: v1::Welcome,
-    up: mpsc::Sender<Frame>,
-    pub(super) down: Streaming<Frame>,
+    up: mpsc::Sender<Entries>,
+    pub(super) down: Streaming<v1::AttachResponse>,
     waiting: VecDeque<Down>,
     ended: Mutex<BTreeSet<Vec<u8>>>,
     voted: Mutex<Vec<v1::Vote>>,
@@ -41,7 +39,6 @@ impl Participant {
         resources: &[(&str, bool)],
         change: impl FnOnce(&mut v1::Hello),
     ) -> Result<Self, Status> {
-        let (up, requests) = mpsc::channel(16);
         let resources_of = resources.iter().map(|(resource, marker)| v1::Registration {
             resource: (*resource).to_owned(),
             identity: format!("{resource}-identity"),
@@ -56,11 +53,9 @@ impl Participant {
         };
         hello.features = features::known();
         change(&mut hello);
-        let first =
-            v1::AttachRequest { messages: vec![v1::ParticipantMessage { message: Some(Up::Hello(hello)) }] };
-        up.send(first.encode_to_vec().into()).await.unwrap();
-        let mut client = ParticipantsServiceClient::new(node.channel.clone());
-        let down = client.attach(ReceiverStream::new(requests)).await?.into_inner();
+        let hello = v1::ParticipantMessage { message: Some(Up::Hello(hello)) }.encode_to_vec();
+        let (up, down) = node.open_stream("/pactum.v1.ParticipantsService/Attach").await?;
+        up.send(Entries { entries: vec![hello.into()] }).await.unwrap();
         let mut participant = Self {
             instance,
             resource: resources[0].0.to_owned(),
@@ -85,11 +80,7 @@ impl Participant {
 
     /// Sends encoded messages in one batch, valid or not.
     pub async fn send_encoded(&self, messages: &[Vec<u8>]) {
-        let mut frame = Vec::new();
-        for message in messages {
-            pactum_proto::frames::write::entry(&mut frame, 1, message);
-        }
-        self.up.send(frame.into()).await.unwrap();
+        self.up.send(Entries { entries: messages.iter().cloned().map(Into::into).collect() }).await.unwrap();
     }
 
     /// The next message of any kind; `None` when the stream has ended normally.
@@ -99,8 +90,7 @@ impl Participant {
                 return Ok(Some(message));
             }
             match soon("a message", self.down.message()).await? {
-                Some(frame) => {
-                    let batch = v1::AttachResponse::decode(frame.0).unwrap();
+                Some(batch) => {
                     self.waiting.extend(batch.messages.into_iter().filter_map(|message| message.message));
                 }
                 None => return Ok(None),

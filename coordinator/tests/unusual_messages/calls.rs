@@ -3,37 +3,33 @@
 use std::collections::BTreeMap;
 
 use pactum_coordinator::Config;
-use pactum_proto::frames::Frame;
-use pactum_proto::frames::transactions_service_client::TransactionsServiceClient;
+use pactum_proto::batches::Entries;
 use pactum_proto::v1;
 use pactum_proto::v1::pipeline_answer::Answer;
 use pactum_proto::v1::pipeline_call::Call;
 use prost::Message as _;
 use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use uuid::Uuid;
 
 use super::kinds;
 use crate::common::{Node, config, operation, soon};
 
-/// A pipeline that sends and receives raw frames.
+/// A pipeline that sends encoded calls, valid or not.
 pub(super) struct Pipeline {
-    up: mpsc::Sender<Frame>,
-    down: Streaming<Frame>,
+    up: mpsc::Sender<Entries>,
+    down: Streaming<v1::PipelineResponse>,
     waiting: Vec<v1::PipelineAnswer>,
 }
 
 impl Pipeline {
     pub(super) async fn open(node: &Node) -> Self {
-        let (up, requests) = mpsc::channel(16);
-        let mut client = TransactionsServiceClient::new(node.channel.clone());
-        let down = client.pipeline(ReceiverStream::new(requests)).await.unwrap().into_inner();
+        let (up, down) = node.open_stream("/pactum.v1.TransactionsService/Pipeline").await.unwrap();
         Self { up, down, waiting: Vec::new() }
     }
 
-    pub(super) async fn send(&self, frame: Vec<u8>) {
-        self.up.send(frame.into()).await.unwrap();
+    pub(super) async fn send(&self, calls: impl IntoIterator<Item = Vec<u8>>) {
+        self.up.send(Entries { entries: calls.into_iter().map(Into::into).collect() }).await.unwrap();
     }
 
     pub(super) async fn next(&mut self) -> v1::PipelineAnswer {
@@ -41,14 +37,14 @@ impl Pipeline {
             if let Some(answer) = self.waiting.pop() {
                 return answer;
             }
-            let frame = soon("an answer", self.down.message()).await.unwrap().expect("the stream lives");
-            self.waiting = v1::PipelineResponse::decode(frame.0).unwrap().answers;
+            let batch = soon("an answer", self.down.message()).await.unwrap().expect("the stream lives");
+            self.waiting = batch.answers;
         }
     }
 
     async fn ask(&mut self, call: Call) -> Answer {
         let call = v1::PipelineCall { call_id: 5, call: Some(call) };
-        self.send(v1::PipelineRequest { calls: vec![call] }.encode_to_vec()).await;
+        self.send([call.encode_to_vec()]).await;
         let answer = self.next().await;
         assert_eq!(answer.call_id, 5);
         answer.answer.unwrap()

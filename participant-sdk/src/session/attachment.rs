@@ -1,6 +1,6 @@
 //! Keeps a stream open to one of the participant's addresses.
 //!
-//! Rules: a new stream is opened only after the old one's frames were handed over or dropped. Resources are
+//! Rules: a new stream is opened only after the old one's messages were handed over or dropped. Resources are
 //! checked before each attach. All coordinators must belong to one cluster.
 //!
 //! # Two addresses, one coordinator

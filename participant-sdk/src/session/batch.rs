@@ -65,7 +65,6 @@ mod tests {
     use pactum_core::id::{Branch, Incarnation, InstanceId, ResourceName, TransactionId};
     use pactum_core::outcome::{BranchOutcome, HeuristicOutcome};
     use pactum_core::vote::{AbortKind, AbortReason, Evidence, Vote};
-    use pactum_proto::values::frame;
     use prost::Message as _;
     use uuid::Uuid;
 
@@ -91,18 +90,16 @@ mod tests {
             while !waiting.is_empty() {
                 let messages = cut(&mut waiting);
                 assert!(!messages.is_empty() && messages.len() <= BATCH_MESSAGES_MAX);
-                let batch = frame(messages.iter().map(Outgoing::encode));
-                assert!(batch.0.len() <= 1 << 20);
-                sent.extend(
-                    v1::AttachRequest::decode(batch.0).unwrap().messages.into_iter().map(Outgoing::from),
-                );
+                let batch = v1::AttachRequest { messages: messages.into_iter().map(Into::into).collect() };
+                assert!(batch.encoded_len() <= 1 << 20);
+                sent.extend(batch.messages.into_iter().map(Outgoing::from));
             }
             assert_eq!(sent, messages(count, text));
         }
     }
 
     #[test]
-    fn what_is_written_by_hand_is_what_the_generated_type_says() {
+    fn a_value_means_the_same_as_its_generated_type() {
         let most = Uuid::from_u128(u128::MAX);
         let id = TransactionId { incarnation: Incarnation::from_uuid(most), gid: Gid::from_uuid(most) };
         let branch = || Branch {
@@ -126,7 +123,8 @@ mod tests {
                 vote: Some(vote.into()),
             });
             let generated = Outgoing::from(v1::ParticipantMessage { message: Some(generated) });
-            assert_eq!((written.encode(), step(&written)), (generated.encode(), Some(vote_sent.clone())));
+            assert_eq!(step(&written), Some(vote_sent.clone()));
+            assert_eq!(v1::ParticipantMessage::from(written), generated.into());
         }
         for outcome in [BranchOutcome::Committed, BranchOutcome::Heuristic(HeuristicOutcome::Hazard)] {
             let written = Outgoing::finished(id, branch(), outcome.clone());
@@ -136,17 +134,15 @@ mod tests {
                 outcome: v1::BranchOutcome::from(outcome).into(),
             });
             let generated = Outgoing::from(v1::ParticipantMessage { message: Some(generated) });
-            assert_eq!(
-                (written.encode(), step(&written)),
-                (generated.encode(), Some(Step::AckSent { gid, branch: number }))
-            );
+            assert_eq!(step(&written), Some(Step::AckSent { gid, branch: number }));
+            assert_eq!(v1::ParticipantMessage::from(written), generated.into());
         }
     }
 
     #[test]
     fn a_long_failure_is_cut_at_a_character() {
         let [message] = messages(1, &"é".repeat(300)).try_into().unwrap();
-        let message = v1::ParticipantMessage::decode(&message.encode()[..]).unwrap();
+        let message = v1::ParticipantMessage::from(message);
         let Some(ToCoordinator::Failed(failed)) = message.message else { panic!("another message") };
         assert_eq!(failed.message, "é".repeat(256));
     }

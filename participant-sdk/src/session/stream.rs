@@ -13,7 +13,7 @@ use pactum_core::id::{Incarnation, ResourceName};
 use pactum_core::participant::SessionId;
 use pactum_proto::error::{ErrorCode, ErrorFacts};
 use pactum_proto::v1;
-use pactum_proto::values::{Batch, CoordinatorMessage};
+use pactum_proto::values::CoordinatorMessage;
 use pactum_timers::sdk::SESSION_CLOSE;
 use tokio::sync::mpsc;
 use tokio::task::yield_now;
@@ -48,7 +48,7 @@ pub(super) struct Stream {
     session: SessionId,
     connection: Connection,
     requests: mpsc::Sender<Vec<Outgoing>>,
-    responses: Responses<Batch<CoordinatorMessage>>,
+    responses: Responses<Vec<CoordinatorMessage>>,
     /// Messages that arrived with the Welcome.
     first: Vec<Result<Incoming, Malformed>>,
     pub(super) welcome: Welcome,
@@ -123,8 +123,7 @@ impl Stream {
         let first = responses.try_next().await?;
         let first = first.ok_or_else(|| broken("the coordinator ended the stream at once"))?;
         let no_welcome = || broken("the stream did not open with a Welcome");
-        let first = wire::batch(first, session, clock.now());
-        let mut first = first.map_err(|error| broken(error.to_string()))?.into_iter();
+        let mut first = wire::batch(first, session, clock.now()).into_iter();
         let welcome = match first.next().ok_or_else(no_welcome)? {
             Ok(Incoming::Welcome(welcome)) => welcome,
             Ok(_) => return Err(no_welcome()),
@@ -173,10 +172,10 @@ impl Attachment {
                 () = &mut stopped => break End::Stopped,
                 response = responses.try_next() => {
                     end = match response {
-                        Ok(Some(response)) => match wire::batch(response, session, self.clock.now()) {
-                            Ok(messages) => self.take_in(session, messages, led_to).await.err(),
-                            Err(error) => Some(broken(error.to_string())),
-                        },
+                        Ok(Some(response)) => {
+                            let messages = wire::batch(response, session, self.clock.now());
+                            self.take_in(session, messages, led_to).await.err()
+                        }
                         Ok(None) => Some(broken("the coordinator ended the stream")),
                         Err(status) => Some(status.into()),
                     };
@@ -279,7 +278,7 @@ impl Attachment {
     async fn close(
         &self,
         requests: mpsc::Sender<Vec<Outgoing>>,
-        mut responses: Responses<Batch<CoordinatorMessage>>,
+        mut responses: Responses<Vec<CoordinatorMessage>>,
         mut waiting: mpsc::Receiver<Outgoing>,
         mut batch: Vec<Outgoing>,
     ) {

@@ -15,7 +15,6 @@ use pactum_core::id::{Branch, BranchId, Cluster, Gid, Incarnation, InstanceId, R
 use pactum_core::participant::{BranchKey, Event, SessionId};
 use pactum_core::time::Timestamp;
 use pactum_core::vote::Evidence;
-use pactum_proto::frames::read::{self as read_frame, ToParticipant};
 use pactum_proto::hello::{
     OLDEST_FIRST, ORDERED_OPERATIONS, REPLACES_MAX, SETTING_KEY_BYTES_MAX, SETTING_VALUE_BYTES_MAX,
     SETTINGS_MAX,
@@ -23,9 +22,8 @@ use pactum_proto::hello::{
 use pactum_proto::settings::{DATABASE_HOST, PROCESS};
 use pactum_proto::v1::coordinator_message::Message as FromCoordinator;
 use pactum_proto::v1::participant_message::Message as ToCoordinator;
-use pactum_proto::values::{Batch, CoordinatorMessage};
+use pactum_proto::values::{CoordinatorMessage, Order};
 use pactum_proto::{features, v1};
-use prost::Message as _;
 use tokio::time::Instant;
 
 use super::resource::Registration;
@@ -122,43 +120,31 @@ fn malformed(problem: impl fmt::Display) -> Malformed {
 }
 
 /// Reads the messages of one batch in their order, each on its own.
-///
-/// # Errors
-/// A frame cannot be split into messages.
 pub(crate) fn batch(
-    batch: Batch<CoordinatorMessage>,
+    batch: Vec<CoordinatorMessage>,
     from: SessionId,
     now: Timestamp,
-) -> Result<Vec<Result<Incoming, Malformed>>, Malformed> {
-    let entry = |encoded: &[u8]| match read_frame::coordinator_message(encoded) {
-        Some(usual) => Ok(order(usual, from, now)),
-        None => read(v1::CoordinatorMessage::decode(encoded).map_err(malformed)?, from, now),
-    };
+) -> Vec<Result<Incoming, Malformed>> {
     let value = |message| match message {
         CoordinatorMessage::Enlisted(call_id) => Ok(Incoming::EnlistAnswer { call_id, refusal: None }),
         CoordinatorMessage::Order(usual) => Ok(order(usual, from, now)),
         CoordinatorMessage::Other(other) => read(*other, from, now),
     };
-    Ok(match batch {
-        Batch::Encoded(frame) => {
-            read_frame::entries(&frame.0, 1).map_err(malformed)?.into_iter().map(entry).collect()
-        }
-        Batch::Values(messages) => messages.into_iter().map(value).collect(),
-    })
+    batch.into_iter().map(value).collect()
 }
 
-fn order(order: ToParticipant, from: SessionId, now: Timestamp) -> Incoming {
+fn order(order: Order, from: SessionId, now: Timestamp) -> Incoming {
     match order {
-        ToParticipant::Prepare { id, branch, operation, one_phase, time_left, traceparent } => {
+        Order::Prepare { id, branch, operation, one_phase, time_left, traceparent } => {
             let key = BranchKey { id, branch: branch.id };
             let deadline = now + time_left.min(TIME_LEFT_MAX);
             let event = Event::PrepareReceived { from, id, branch, operation, one_phase, deadline };
             Incoming::Prepare { key, event, traceparent }
         }
-        ToParticipant::Commit(id, branch, evidence) => {
+        Order::Commit(id, branch, evidence) => {
             Incoming::Fact(Event::CommitReceived { from, id, branch, evidence })
         }
-        ToParticipant::Abort(id, branch) => Incoming::Fact(Event::AbortReceived { from, id, branch }),
+        Order::Abort(id, branch) => Incoming::Fact(Event::AbortReceived { from, id, branch }),
     }
 }
 

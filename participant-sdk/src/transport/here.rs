@@ -15,11 +15,11 @@ use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
 use http::header::{AUTHORIZATION, HeaderValue};
 use pactum_guards::last_branch::LastBranches;
-use pactum_proto::frames::participants_service_client::ParticipantsServiceClient;
 use pactum_proto::headers::RELEASES_HEADER;
 use pactum_proto::v1;
+use pactum_proto::v1::participants_service_client::ParticipantsServiceClient;
 use pactum_proto::v1::transactions_service_client::TransactionsServiceClient;
-use pactum_proto::values::{self, Batch, CoordinatorMessage, ParticipantMessage};
+use pactum_proto::values::{CoordinatorMessage, ParticipantMessage};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::body::Body;
@@ -49,7 +49,7 @@ pub(crate) trait Services: Send + Sync + UnwindSafe + RefUnwindSafe {
     /// Handles an encoded gRPC request, as the coordinator's network server would.
     fn call(&self, request: http::Request<Body>) -> BoxFuture<'static, Answer>;
 
-    fn attach(&self, requests: mpsc::Receiver<Vec<ParticipantMessage>>) -> Opened<Batch<CoordinatorMessage>>;
+    fn attach(&self, requests: mpsc::Receiver<Vec<ParticipantMessage>>) -> Opened<Vec<CoordinatorMessage>>;
 
     fn pipeline(&self, requests: mpsc::Receiver<v1::PipelineRequest>) -> Opened<v1::PipelineResponse>;
 }
@@ -98,15 +98,18 @@ impl Connection {
     pub(crate) async fn attach(
         &self,
         requests: mpsc::Receiver<Vec<ParticipantMessage>>,
-    ) -> Opened<Batch<CoordinatorMessage>> {
+    ) -> Opened<Vec<CoordinatorMessage>> {
         if let Self::Here(calls) = self {
             return calls.services.attach(requests);
         }
 
-        let frames = ReceiverStream::new(requests)
-            .map(|batch| values::frame(batch.iter().map(ParticipantMessage::encode)));
-        let response = ParticipantsServiceClient::new(self.clone()).attach(frames).await?;
-        Ok(response.map(|frames| frames.map_ok(Batch::Encoded).boxed()))
+        let requests = ReceiverStream::new(requests)
+            .map(|batch| v1::AttachRequest { messages: batch.into_iter().map(Into::into).collect() });
+        let split = |batch: v1::AttachResponse| {
+            batch.messages.into_iter().map(|message| CoordinatorMessage::Other(Box::new(message))).collect()
+        };
+        let response = ParticipantsServiceClient::new(self.clone()).attach(requests).await?;
+        Ok(response.map(|batches| batches.map_ok(split).boxed()))
     }
 
     /// Opens the stream of an application.

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use pactum_core::id::{Gid, ResourceName};
 use pactum_core::outcome::LookUpResult;
-use pactum_proto::frames::transactions_service_server::TransactionsService as _;
+use pactum_proto::batches::transactions_service_server::TransactionsService as _;
 use pactum_proto::v1;
 use pactum_timers::coordinator::{LOG_PATIENCE, NAMES_PATIENCE, TRIAL_TIMEOUT};
 use tonic::{Code, Request, Status};
