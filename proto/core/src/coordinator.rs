@@ -463,7 +463,7 @@ impl Coordinator {
             now,
         };
         let mut transaction = Box::new(make(&mut step));
-        note_wake(&mut self.wakes, &self.config, &mut transaction);
+        end_step(&mut self.wakes, &self.config, &mut transaction);
         if transaction.is_over() {
             self.remember(*transaction);
         } else {
@@ -490,7 +490,7 @@ impl Coordinator {
         };
         let result = act(transaction, &mut step);
         transaction.heed_outages(&mut step);
-        note_wake(&mut self.wakes, &self.config, transaction);
+        end_step(&mut self.wakes, &self.config, transaction);
         if transaction.is_over()
             && let Some(over) = self.open.remove(&gid)
         {
@@ -530,13 +530,19 @@ impl Coordinator {
     }
 }
 
-/// Updates the noted wake-up of a transaction after a step.
-fn note_wake(wakes: &mut BTreeSet<(Timestamp, Gid)>, config: &Config, transaction: &mut Transaction) {
+/// Checks a transaction after a step, and updates its noted wake-up.
+fn end_step(wakes: &mut BTreeSet<(Timestamp, Gid)>, config: &Config, transaction: &mut Transaction) {
+    debug_assert!(
+        config.is_faulty() || transaction.broken_invariant().is_none(),
+        "{:?}: {transaction:?}",
+        transaction.broken_invariant()
+    );
     let wake = if transaction.is_over() { None } else { transaction.wake(config) };
     if wake != transaction.noted_wake {
         let gid = transaction.id().gid;
         if let Some(at) = std::mem::replace(&mut transaction.noted_wake, wake) {
-            wakes.remove(&(at, gid));
+            let was_noted = wakes.remove(&(at, gid));
+            debug_assert!(was_noted, "each open transaction has its wake-up in the table");
         }
         if let Some(at) = wake {
             wakes.insert((at, gid));

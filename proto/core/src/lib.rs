@@ -65,6 +65,12 @@
 //!     unknown gid at or below the start floor is answered from the log.
 //! 11. **People may overrule, never silently.** *Resolve* goes through the log and can only abort.
 //!
+//! # Invariants
+//!
+//! Each role checks its state after each step, if debug assertions are on. The lists are in
+//! `coordinator/transaction/invariants.rs` and `participant/branch/invariants.rs`. What must hold between the roles and the
+//! databases is in `checks/tests/world/invariants.rs`.
+//!
 //! # Sources
 //!
 //! Gray and Lamport, *Consensus on Transaction Commit* (2006), sections 2 and 3, for the problem and
@@ -77,6 +83,7 @@ pub mod commit_order;
 pub mod coordinator;
 pub mod deadlock;
 pub mod id;
+mod invariant;
 mod labels;
 pub mod majority;
 pub mod outage;

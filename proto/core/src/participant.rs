@@ -230,6 +230,15 @@ impl Participant {
         act: impl FnOnce(&mut HeldBranch, &mut Step<'_>) -> Result<(), IllegalEvent>,
     ) -> Result<(), IllegalEvent> {
         let mut step = Step { commands: &mut self.commands, config: &self.config, now };
+        let act = |held: &mut HeldBranch, step: &mut Step<'_>| {
+            let result = act(held, step);
+            debug_assert!(
+                step.config.is_faulty() || held.broken_invariant().is_none(),
+                "{:?}: {held:?}",
+                held.broken_invariant()
+            );
+            result
+        };
         if let Some(held) = self.branches.get_mut(&key) {
             let was_due = held.deadline();
             let result = act(held, &mut step);
@@ -263,7 +272,8 @@ impl Participant {
     fn set_deadline(&mut self, key: BranchKey, was: Option<Timestamp>, is: Option<Timestamp>) {
         if was != is {
             if let Some(at) = was {
-                self.deadlines.remove(&(at, key));
+                let was_set = self.deadlines.remove(&(at, key));
+                debug_assert!(was_set, "each branch has its deadline in the table");
             }
             if let Some(at) = is {
                 self.deadlines.insert((at, key));

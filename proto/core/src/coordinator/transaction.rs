@@ -23,6 +23,7 @@ mod calls;
 mod deciding;
 mod finishing;
 mod instances;
+mod invariants;
 mod nesting;
 mod order;
 mod outages;
@@ -324,9 +325,22 @@ impl Transaction {
     }
 
     fn enter(&mut self, state: State) {
+        debug_assert!(self.may_enter(&state), "{} cannot become {}", self.state.name(), state.name());
         self.state = state;
         self.attempts = 0;
         self.retry_at = None;
+    }
+
+    /// A decision never changes (law 1), and commit is proposed only once (law 4).
+    fn may_enter(&self, next: &State) -> bool {
+        match (&self.state, next) {
+            (State::Committing, State::Committing | State::Over(Ending::Committed { .. }))
+            | (State::Aborting { .. }, State::Over(Ending::Aborted { .. }))
+            | (State::Preparing, State::Proposing { .. }) => true,
+            (State::Committing | State::Aborting { .. } | State::Over(_), _)
+            | (_, State::Active | State::Proposing { .. }) => false,
+            _ => true,
+        }
     }
 
     pub(super) fn describe(&mut self, details: Arc<Details>, step: &mut Step<'_>) {

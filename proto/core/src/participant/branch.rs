@@ -3,6 +3,7 @@
 mod ended;
 mod ending;
 mod inquiring;
+mod invariants;
 mod register;
 mod sessions;
 

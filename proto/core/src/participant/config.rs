@@ -49,6 +49,18 @@ impl Config {
     pub(super) const fn plays(&self, _mutant: Mutant) -> bool {
         false
     }
+
+    /// Whether any faulty variant runs.
+    #[cfg_attr(
+        not(pactum_mutants),
+        expect(clippy::unused_self, reason = "only the checkers' build has variants")
+    )]
+    pub(crate) fn is_faulty(&self) -> bool {
+        cfg_select! {
+            pactum_mutants => self.mutant.is_some(),
+            _ => false,
+        }
+    }
 }
 
 /// Faulty variants of the participant's role. The model checker and the simulator must catch each of

@@ -126,6 +126,7 @@ impl Transaction {
         step: &mut Step<'_>,
     ) -> Result<(), IllegalEvent> {
         match (proposed, &result) {
+            // Anybody may write an abort, and only a missing record can be doubted.
             (Decision::Abort, ProposalResult::Fenced) => return Err(self.illegal("fenced abort")),
             (Decision::Commit, ProposalResult::Doubted) => return Err(self.illegal("doubted commit")),
             _ => {}
@@ -258,6 +259,7 @@ impl Transaction {
                 self.propose(step);
                 return;
             }
+            // From now on "forgotten" may mean that the record was written and deleted since.
             *maybe_written = true;
         }
         if self.give_up_question(step) {

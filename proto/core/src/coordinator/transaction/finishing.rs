@@ -18,6 +18,10 @@ use crate::vote::{AbortReason, Vote};
 impl Transaction {
     /// Abort is decided: by the owner before it proposed, or by the register.
     pub(super) fn abort(&mut self, reason: AbortReason, step: &mut Step<'_>) {
+        debug_assert!(
+            step.config.is_faulty() || !matches!(self.state, State::Proposing { in_flight: true, .. }),
+            "while the log may still write the commit, only its answer can abort (law 4)"
+        );
         for state in self.branches.iter_mut() {
             let ended = match state.vote() {
                 // It ended with its vote.
@@ -68,6 +72,7 @@ impl Transaction {
             self.schedule_retry(step);
         }
         let (id, attempt) = (self.id, self.attempts);
+        // Only an answer of the register leads to this state, so no Commit goes out before it is durable (law 2).
         let committing = matches!(self.state, State::Committing);
         let current = self.current_depth();
         let queued: Vec<_> = self
@@ -90,6 +95,7 @@ impl Transaction {
                 (true, Some(Vote::Commit(evidence))) => {
                     step.order(Command::SendCommit { id, branch, evidence: evidence.clone(), attempt });
                 }
+                // A commit names an execution, so a branch without evidence has nothing to commit.
                 (true, _) => {}
                 (false, _) => step.order(Command::SendAbort { id, branch, attempt }),
             }
@@ -199,6 +205,7 @@ impl Transaction {
                 if unfinished > spared {
                     return;
                 }
+                // From here on the log may forget the record, so this must wait for the last branch.
                 let heuristic = self.heuristic(Decision::Commit);
                 step.order(Command::RecordFinished { id: self.id });
                 self.end(Ending::Committed { read_only: false, heuristic }, step);
