@@ -330,7 +330,12 @@ async fn the_cause_of_a_no_does_not_depend_on_its_resource_or_its_length() {
     for (kind, exact_kind) in [(v1::AbortKind::LockTimeout, 0), (v1::AbortKind::LocalFailure, lone_commit)] {
         let (_, _, commit) = node.begin_commit([&mut participant], v1::Wait::Finished).await;
         let prepare = participant.prepare().await;
-        let reason = v1::AbortReason { kind: kind.into(), message: "x".repeat(512), exact_kind };
+        let reason = v1::AbortReason {
+            kind: kind.into(),
+            message: "x".repeat(512),
+            exact_kind,
+            ..v1::AbortReason::default()
+        };
         participant.vote(&prepare, v1::vote::Vote::Abort(reason)).await;
         let told = answer(commit).await.reason.unwrap();
         assert_eq!((told.kind(), told.exact_kind), (kind, exact_kind), "{told:?}");

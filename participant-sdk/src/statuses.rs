@@ -36,7 +36,7 @@ fn of_branch(error: &BranchError) -> (Code, StatusCode) {
     match error {
         BranchError::NotStarted => INTERNAL,
         BranchError::DeadlinePassed | BranchError::Ended(_) => ABORTED,
-        BranchError::NoConnection { .. } | BranchError::NotBegun { .. } => UNAVAILABLE,
+        BranchError::NoConnection(_) | BranchError::NotBegun(_) => UNAVAILABLE,
         BranchError::NotEnlisted(error) => of_enlistment(error),
     }
 }

@@ -3,12 +3,15 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use pactum::{
+    AbortCause, AbortKind, AbortReason, BoxError, Certainty, CommitError, Context, TransactionError,
+};
+use pactum_core::coordinator::TransactionOutcome;
+use pactum_proto::v1::pipeline_call::Call;
+
 use crate::script::{
     Coordinator, Reply, SHORT, aborted, branch, committed, connected, gids, in_turn, simulated,
 };
-use pactum::{AbortKind, AbortReason, BoxError, Certainty, CommitError, Context, TransactionError};
-use pactum_core::coordinator::TransactionOutcome;
-use pactum_proto::v1::pipeline_call::Call;
 
 async fn connect(coordinator: &Coordinator) -> pactum::Pactum {
     let builder = coordinator.on_network(pactum::Pactum::builder_strict([coordinator.address.as_str()]));
@@ -62,8 +65,8 @@ async fn a_conflict_that_lasts_ends_after_five_runs() {
     assert!(matches!(error, TransactionError::Aborted { .. }), "{error}");
 }
 
-fn deadlock(message: &str) -> Reply {
-    let reason = AbortReason::deadlock(message);
+fn aborted_by(cause: AbortCause<'_>) -> Reply {
+    let reason = AbortReason::caused_by(cause, "bank-a");
     Reply::Outcome(TransactionOutcome::Aborted { reason, unfinished: Vec::new(), heuristic: None })
 }
 
@@ -75,7 +78,10 @@ async fn with_one_branch(tx: Context) -> Result<(), BoxError> {
 #[tokio::test]
 async fn runs_that_lose_a_deadlock_keep_their_age_and_do_not_count() {
     let coordinator =
-        Coordinator::start(|number, _| if number < 12 { deadlock("it waited") } else { committed() }).await;
+        Coordinator::start(
+            |number, _| if number < 12 { aborted_by(AbortCause::Deadlock) } else { committed() },
+        )
+        .await;
     coordinator.connect().await.atomic(with_one_branch).await.unwrap();
     let gids = gids(&coordinator.calls());
     let ages: BTreeSet<_> = gids.iter().map(|gid| gid.as_uuid().as_u64_pair().0).collect();
@@ -84,7 +90,7 @@ async fn runs_that_lose_a_deadlock_keep_their_age_and_do_not_count() {
 
 #[tokio::test(start_paused = true)]
 async fn deadlocks_without_end_count_after_the_timeout() {
-    let coordinator = Coordinator::simulated(|_, _| deadlock("it waited"));
+    let coordinator = Coordinator::simulated(|_, _| aborted_by(AbortCause::Deadlock));
     let (_, end) = run(&coordinator).await;
     assert_eq!(end.unwrap_err().certainty(), Certainty::DidNotHappen);
 }
@@ -92,7 +98,7 @@ async fn deadlocks_without_end_count_after_the_timeout() {
 #[tokio::test]
 async fn a_deadlock_with_itself_counts_and_a_closure_that_runs_once_is_not_repeated() {
     let (coordinator, pactum) = connected(|number, _| {
-        deadlock(if number == 0 { "it waited" } else { "the transaction waits for itself in bank-a" })
+        aborted_by(if number == 0 { AbortCause::Deadlock } else { AbortCause::DeadlockWithItself })
     })
     .await;
     pactum.atomic_once(with_one_branch).await.unwrap_err();
@@ -104,7 +110,7 @@ async fn a_deadlock_with_itself_counts_and_a_closure_that_runs_once_is_not_repea
 #[tokio::test(start_paused = true)]
 async fn the_loser_of_a_deadlock_is_not_repeated_if_a_transaction_inside_may_have_committed() {
     let silent = Coordinator::simulated(|_, _| Reply::Silence);
-    let coordinator = Coordinator::simulated(|_, _| deadlock("it waited"));
+    let coordinator = Coordinator::simulated(|_, _| aborted_by(AbortCause::Deadlock));
     let pactum = connect(&coordinator).await;
     let outer = pactum.atomic(async |tx| {
         tx.record_enlisted(branch(1));

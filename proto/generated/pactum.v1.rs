@@ -46,10 +46,19 @@ pub struct AbortReason {
     /// One sentence, for people. At most 512 bytes.
     #[prost(string, tag = "2")]
     pub message: ::prost::alloc::string::String,
-    /// A closer kind that was added later, a value of AbortCause, or unspecified. It wins over the words of the message.
-    /// Ignore values that you do not know.
+    /// For receivers that do not know `cause`: ABORT_KIND_DEADLOCK, or a value of AbortCause from 100 to 103. Ignore
+    /// values that you do not know.
     #[prost(enumeration = "AbortKind", tag = "3")]
     pub exact_kind: i32,
+    /// What has happened, for programs. It wins over `exact_kind` and over the words of the message.
+    #[prost(enumeration = "AbortCause", tag = "4")]
+    pub cause: i32,
+    /// The five characters of the error's code, if the cause is ABORT_CAUSE_STATEMENT.
+    #[prost(string, tag = "5")]
+    pub sqlstate: ::prost::alloc::string::String,
+    /// The constraint that this statement has violated, if any.
+    #[prost(string, tag = "6")]
+    pub constraint: ::prost::alloc::string::String,
 }
 /// What is known of a transaction. It is always sent as data, never as an error status.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -178,11 +187,11 @@ impl Capability {
         }
     }
 }
-/// More values for the exact_kind of an AbortReason. They are not in AbortKind, since programs match all values of that.
+/// Facts about an abort that programs act on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum AbortCause {
-    /// The message may spell a cause, as released versions do: see docs/reference/protocol.md.
+    /// The message may spell a cause, as a stored record does: see docs/reference/protocol.md.
     Unspecified = 0,
     /// The message is only text, whatever it says.
     None = 100,
@@ -192,6 +201,14 @@ pub enum AbortCause {
     LoneCommit = 102,
     /// The same may have happened, and the database could not tell. The kind is LOCAL_FAILURE.
     SuspectedLoneCommit = 103,
+    /// It was aborted so that the others of a deadlock can go on. The kind is LOCK_TIMEOUT.
+    Deadlock = 104,
+    /// It has waited for itself, which another run would do again. The kind is LOCK_TIMEOUT.
+    DeadlockWithItself = 105,
+    /// A database or the decision log is down. The kind is NOT_ATTACHED.
+    Outage = 106,
+    /// A database has refused a statement. The kind is VOTED_NO, LOCAL_FAILURE, LOCK_TIMEOUT or DEADLINE.
+    Statement = 107,
 }
 impl AbortCause {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -205,6 +222,10 @@ impl AbortCause {
             Self::Withdrawn => "ABORT_CAUSE_WITHDRAWN",
             Self::LoneCommit => "ABORT_CAUSE_LONE_COMMIT",
             Self::SuspectedLoneCommit => "ABORT_CAUSE_SUSPECTED_LONE_COMMIT",
+            Self::Deadlock => "ABORT_CAUSE_DEADLOCK",
+            Self::DeadlockWithItself => "ABORT_CAUSE_DEADLOCK_WITH_ITSELF",
+            Self::Outage => "ABORT_CAUSE_OUTAGE",
+            Self::Statement => "ABORT_CAUSE_STATEMENT",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -215,6 +236,10 @@ impl AbortCause {
             "ABORT_CAUSE_WITHDRAWN" => Some(Self::Withdrawn),
             "ABORT_CAUSE_LONE_COMMIT" => Some(Self::LoneCommit),
             "ABORT_CAUSE_SUSPECTED_LONE_COMMIT" => Some(Self::SuspectedLoneCommit),
+            "ABORT_CAUSE_DEADLOCK" => Some(Self::Deadlock),
+            "ABORT_CAUSE_DEADLOCK_WITH_ITSELF" => Some(Self::DeadlockWithItself),
+            "ABORT_CAUSE_OUTAGE" => Some(Self::Outage),
+            "ABORT_CAUSE_STATEMENT" => Some(Self::Statement),
             _ => None,
         }
     }

@@ -172,24 +172,38 @@ impl TryFrom<v1::AbortKind> for AbortKind {
     }
 }
 
-/// The causes that `exact_kind` can state. Of two with the same value, the first is read.
-const EXACT_KINDS: [(i32, AbortCause<'static>); 5] = [
-    (v1::AbortKind::Deadlock as i32, AbortCause::Deadlock),
-    (v1::AbortKind::Deadlock as i32, AbortCause::DeadlockWithItself),
-    (v1::AbortCause::Withdrawn as i32, AbortCause::Withdrawn),
-    (v1::AbortCause::LoneCommit as i32, AbortCause::LoneCommit),
-    (v1::AbortCause::SuspectedLoneCommit as i32, AbortCause::SuspectedLoneCommit),
+/// Each cause without data of its own: its value on the wire, and its `exact_kind`.
+const CAUSES: [(AbortCause<'static>, v1::AbortCause, i32); 6] = [
+    (AbortCause::Deadlock, v1::AbortCause::Deadlock, v1::AbortKind::Deadlock as i32),
+    (AbortCause::DeadlockWithItself, v1::AbortCause::DeadlockWithItself, v1::AbortKind::Deadlock as i32),
+    (AbortCause::Withdrawn, v1::AbortCause::Withdrawn, v1::AbortCause::Withdrawn as i32),
+    (AbortCause::LoneCommit, v1::AbortCause::LoneCommit, v1::AbortCause::LoneCommit as i32),
+    (
+        AbortCause::SuspectedLoneCommit,
+        v1::AbortCause::SuspectedLoneCommit,
+        v1::AbortCause::SuspectedLoneCommit as i32,
+    ),
+    (AbortCause::Outage, v1::AbortCause::Outage, 0),
 ];
 
 impl From<AbortReason> for v1::AbortReason {
     fn from(reason: AbortReason) -> Self {
-        let exact =
-            reason.cause().and_then(|cause| EXACT_KINDS.into_iter().find(|(_, known)| *known == cause));
-        Self {
+        let mut sent = Self {
             kind: v1::AbortKind::from(reason.kind).into(),
             message: reason.message.as_ref().to_owned(),
-            exact_kind: exact.map_or_default(|(value, _)| value),
+            cause: v1::AbortCause::None.into(),
+            ..Self::default()
+        };
+        if let Some(AbortCause::Statement { sqlstate, constraint }) = reason.cause() {
+            sent.set_cause(v1::AbortCause::Statement);
+            (sent.sqlstate, sent.constraint) =
+                (sqlstate.to_owned(), constraint.unwrap_or_default().to_owned());
+        } else if let Some((_, cause, exact_kind)) =
+            CAUSES.into_iter().find(|(it, ..)| Some(*it) == reason.cause())
+        {
+            (sent.cause, sent.exact_kind) = (cause.into(), exact_kind);
         }
+        sent
     }
 }
 
@@ -202,7 +216,7 @@ impl v1::AbortReason {
 }
 
 /// A message that is too long is cut, not refused, because it may contain the text of another program. Its words
-/// count only if the exact kind is not known.
+/// count only if it states no cause that is known here.
 impl TryFrom<v1::AbortReason> for AbortReason {
     type Error = ConvertError;
 
@@ -211,12 +225,32 @@ impl TryFrom<v1::AbortReason> for AbortReason {
             .map_err(|unknown| ConvertError::new("reason.kind", unknown.to_string()))?;
         let kind = kind.try_into()?;
         let message = reason.message.replace('\0', "");
-        let stated = EXACT_KINDS.into_iter().find(|(value, _)| *value == reason.exact_kind);
-        Ok(match stated {
-            Some((_, cause)) => spelling::stated_reason(kind, cause, &message),
-            None if reason.exact_kind == i32::from(v1::AbortCause::None) => Self::new(kind, &message),
-            None => spelling::read_reason(kind, &message),
-        })
+        let constraint = reason.constraint.replace('\0', "");
+        let constraint = &constraint[..constraint.floor_char_boundary(spelling::CONSTRAINT_BYTES_MAX)];
+        let mut stated = [reason.cause, reason.exact_kind]
+            .into_iter()
+            .filter_map(|value| v1::AbortCause::try_from(value).ok());
+        let cause = match stated.find(|cause| *cause != v1::AbortCause::Unspecified) {
+            Some(v1::AbortCause::Statement) => Some(AbortCause::Statement {
+                sqlstate: &reason.sqlstate,
+                constraint: Some(constraint).filter(|name| !name.is_empty()),
+            }),
+            Some(stated) => {
+                CAUSES.into_iter().find(|(_, known, _)| *known == stated).map(|(cause, ..)| cause)
+            }
+            None => {
+                let read = spelling::read_reason(kind, &message);
+                // That exact kind stands for both kinds of deadlock.
+                if reason.exact_kind() != v1::AbortKind::Deadlock || read.is_deadlock() {
+                    return Ok(read);
+                }
+                Some(AbortCause::Deadlock)
+            }
+        };
+        Ok(cause.map_or_else(
+            || Self::new(kind, &message),
+            |cause| spelling::stated_reason(kind, cause, &message),
+        ))
     }
 }
 

@@ -271,7 +271,7 @@ pub async fn a_record_reads_back_with_all_that_it_says(log: Log) {
     }
     // A character that a database cannot store does not fail the decision.
     let mut nul = abort(own, gid(4));
-    nul.record.reason = Some(AbortReason { kind: AbortKind::VotedNo, message: "a\0b".into() });
+    nul.record.reason = Some(pactum_core::spelling::read_reason(AbortKind::VotedNo, "a\0b"));
     assert_eq!(write_one(&mut *writer, own, nul).await, ProposalResult::Won);
 }
 

@@ -46,7 +46,7 @@ pub fn no(message: &str) -> Vote {
     Vote::Abort(v1::AbortReason {
         kind: v1::AbortKind::VotedNo.into(),
         message: message.to_owned(),
-        exact_kind: 0,
+        ..v1::AbortReason::default()
     })
 }
 

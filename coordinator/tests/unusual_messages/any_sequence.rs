@@ -42,7 +42,7 @@ impl Speaker<'_> {
         use v1::register_answer::Register;
         use v1::vote::Vote;
         let (id, branch) = (self.id(), self.branch());
-        let unheard = v1::AbortReason { kind: 99, message: String::new(), exact_kind: 0 };
+        let unheard = v1::AbortReason { kind: 99, ..v1::AbortReason::default() };
         let message = match self.rng.random_range(0..10) {
             0 => Up::Enlist(v1::Enlist { call_id: self.rng.random_range(0..9), id, branch, time_left: None }),
             1 | 2 => {

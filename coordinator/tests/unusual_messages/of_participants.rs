@@ -55,7 +55,7 @@ fn rows(names: &Names) -> BTreeMap<&'static str, Vec<Case>> {
     let negative = || Some(prost_types::Duration { seconds: -1, nanos: 0 });
     let yes = || Some(yes());
     let vote = || v1::Vote { id: id(), branch: at(), vote: yes() };
-    let unheard = v1::AbortReason { kind: 99, message: String::new(), exact_kind: 0 };
+    let unheard = v1::AbortReason { kind: 99, ..v1::AbortReason::default() };
     let finished = || v1::Finished { id: id(), branch: at(), outcome: v1::BranchOutcome::Aborted.into() };
     let failed = || v1::Failed { id: id(), branch: at(), message: "disk full".to_owned() };
     let unsure = Some(v1::register_answer::Register::Unknown(true));

@@ -163,8 +163,8 @@ pub(crate) fn not_joined(error: &BranchError) -> Report {
             )
         }
         BranchError::NotEnlisted(cause) => aborted_for(&cause.to_string(), cause.retry_after().is_some()),
-        BranchError::NotStarted | BranchError::NoConnection { .. } => unavailable(&error.to_string()),
-        BranchError::DeadlinePassed | BranchError::NotBegun { .. } | BranchError::Ended(_) => {
+        BranchError::NotStarted | BranchError::NoConnection(_) => unavailable(&error.to_string()),
+        BranchError::DeadlinePassed | BranchError::NotBegun(_) | BranchError::Ended(_) => {
             aborted_for(&error.to_string(), false)
         }
     }

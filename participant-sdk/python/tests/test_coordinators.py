@@ -50,7 +50,6 @@ def test_one_refusal_does_not_make_the_outcome_unknown(
 def test_a_cause_wins_over_the_words() -> None:
     words = "committed alone: the local transaction was ended by its user, with COMMIT"
     for cause, message, error in [
-        (types.ABORT_CAUSE_UNSPECIFIED, words, pactum.HeuristicOutcome),
         (types.ABORT_CAUSE_NONE, words, pactum.Aborted),
         (types.ABORT_CAUSE_LONE_COMMIT, "other words", pactum.HeuristicOutcome),
     ]:

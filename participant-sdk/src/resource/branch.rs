@@ -77,7 +77,7 @@ impl<D: Database> Branch<D> {
         let availability = database.availability();
         let beginning = std::pin::pin!(Self::begin_or_resume(purpose, database, context, options));
         let begun = availability.unless_down(beginning).await;
-        let mut branch = begun.map_err(|message| BranchError::NoConnection { message })??;
+        let mut branch = begun.map_err(|outage| BranchError::no_connection(&outage))??;
 
         if let Some(work) = branch.work.as_mut().filter(|_| purpose.is_of_handle()) {
             let mut options = options;
@@ -269,7 +269,7 @@ impl<D: Database> Branch<D> {
         });
         match handing_over.await {
             Ok(result) => result,
-            Err(_) => Err(BranchError::NoConnection { message: Arc::from("the runtime is shutting down") }),
+            Err(_) => Err(BranchError::no_connection("the runtime is shutting down")),
         }
     }
 

@@ -2,9 +2,7 @@
 
 use std::error::Error;
 use std::fmt;
-use std::sync::Arc;
 
-use pactum_core::spelling;
 use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_proto::failure;
 
@@ -15,6 +13,10 @@ use crate::error::Refusal;
 use crate::participant::EnlistError;
 use crate::session::resource::HookError;
 
+const NO_CONNECTION: &str = "no connection to the database";
+const NOT_BEGUN: &str = "the database did not begin the local transaction";
+const ENDED: &str = "the branch can no longer take part";
+
 /// A branch could not be begun or enlisted. It has no effect.
 #[derive(Clone, Debug)]
 pub enum BranchError {
@@ -23,15 +25,9 @@ pub enum BranchError {
     /// The transaction's deadline has passed.
     DeadlinePassed,
     /// No connection to the database was available.
-    NoConnection {
-        /// The pool's error.
-        message: Arc<str>,
-    },
+    NoConnection(AbortReason),
     /// The database could not begin the local transaction.
-    NotBegun {
-        /// The database's error.
-        message: Arc<str>,
-    },
+    NotBegun(AbortReason),
     /// The local transaction cannot be prepared, because a statement failed or it was ended by hand. Or it would
     /// split the work of its transaction.
     Ended(AbortReason),
@@ -40,9 +36,24 @@ pub enum BranchError {
 }
 
 impl BranchError {
-    /// The reason of a no vote. It keeps the cause with which this error ends, such as the SQLSTATE of a failed begin.
+    pub(super) fn no_connection(problem: &str) -> Self {
+        Self::NoConnection(AbortReason::new(AbortKind::LocalFailure, problem))
+    }
+
+    pub(super) fn not_begun(problem: &str) -> Self {
+        Self::NotBegun(AbortReason::new(AbortKind::LocalFailure, problem))
+    }
+
+    /// The reason of a no vote. It keeps this error's cause, such as the SQLSTATE of a failed begin.
     pub(super) fn reason(&self, kind: AbortKind) -> AbortReason {
-        spelling::read_reason(kind, &self.to_string())
+        match self {
+            Self::NoConnection(reason) => reason.with_kind(kind).within(NO_CONNECTION),
+            Self::NotBegun(reason) => reason.with_kind(kind).within(NOT_BEGUN),
+            Self::Ended(reason) => reason.with_kind(kind).within(ENDED),
+            Self::NotStarted | Self::DeadlinePassed | Self::NotEnlisted(_) => {
+                AbortReason::new(kind, &self.to_string())
+            }
+        }
     }
 
     /// The transaction has ended. Its application learns why from the coordinator.
@@ -58,11 +69,9 @@ impl fmt::Display for BranchError {
                 f.write_str("the resource does not belong to a started participant: attach it first")
             }
             Self::DeadlinePassed => f.write_str("the transaction's deadline has passed"),
-            Self::NoConnection { message } => write!(f, "no connection to the database: {message}"),
-            Self::NotBegun { message } => {
-                write!(f, "the database did not begin the local transaction: {message}")
-            }
-            Self::Ended(reason) => write!(f, "the branch can no longer take part: {reason}"),
+            Self::NoConnection(reason) => write!(f, "{NO_CONNECTION}: {reason}"),
+            Self::NotBegun(reason) => write!(f, "{NOT_BEGUN}: {reason}"),
+            Self::Ended(reason) => write!(f, "{ENDED}: {reason}"),
             Self::NotEnlisted(error) => write!(f, "the branch was not enlisted: {error}"),
         }
     }
@@ -75,8 +84,8 @@ impl Error for BranchError {
             Self::Ended(reason) if reason.kind == AbortKind::LockTimeout => Some(&Conflict),
             Self::NotStarted
             | Self::DeadlinePassed
-            | Self::NoConnection { .. }
-            | Self::NotBegun { .. }
+            | Self::NoConnection(_)
+            | Self::NotBegun(_)
             | Self::Ended(_) => None,
         }
     }
@@ -128,20 +137,35 @@ pub(crate) fn blame(error: &(dyn Error + 'static)) -> Option<Blame> {
 
 /// The database's error message with its code, or another error's text.
 pub(super) fn describe(error: &sqlx::Error) -> String {
+    match text_and_sqlstate(error) {
+        (text, Some(code)) => format!("{text} (SQLSTATE {code})"),
+        (text, None) => text,
+    }
+}
+
+/// The same as a reason, whose cause has the code.
+pub(super) fn local_failure(error: &sqlx::Error) -> AbortReason {
+    match text_and_sqlstate(error) {
+        (text, Some(code)) => AbortReason::of_statement(AbortKind::LocalFailure, &code, None, &text),
+        (text, None) => AbortReason::new(AbortKind::LocalFailure, &text),
+    }
+}
+
+fn text_and_sqlstate(error: &sqlx::Error) -> (String, Option<String>) {
     #[cfg(feature = "mysql")]
     if let Some(number) = super::mysql::number(error) {
-        let code = super::mysql::sqlstate(number).map_or_default(|code| format!(" (SQLSTATE {code})"));
-        return format!("{} (error {number}){code}", super::mysql::message(error));
+        let text = format!("{} (error {number})", super::mysql::message(error));
+        return (text, super::mysql::sqlstate(number).map(str::to_owned));
     }
     // That of another driver, which has its own words.
     if let sqlx::Error::Io(cause) = error
         && cause.kind() == std::io::ErrorKind::Other
     {
-        return cause.to_string();
+        return (cause.to_string(), None);
     }
     match error.as_database_error().map(|database| (database.message(), database.code())) {
-        Some((message, Some(code))) => format!("{message} (SQLSTATE {code})"),
-        _ => error.to_string(),
+        Some((message, Some(code))) => (message.to_owned(), Some(code.into_owned())),
+        _ => (error.to_string(), None),
     }
 }
 
@@ -156,7 +180,7 @@ pub(super) fn abort_reason(doing: &str, error: &sqlx::Error) -> AbortReason {
 
 /// Describes a failed control statement without claiming an outcome.
 pub(super) fn unsettled(doing: &str, error: &sqlx::Error) -> HookError {
-    HookError::new(format!("{doing}: {}", describe(error)))
+    HookError::new(format!("{doing}: {}", describe(error))).because(local_failure(error).within(doing))
 }
 
 /// Whether a login cannot succeed until an operator acts. A server that is down, starting or full may take a later one.

@@ -180,8 +180,8 @@ fn not_run(error: BranchError) -> sqlx::Error {
         BranchError::NotStarted => sqlx::Error::Configuration(Box::new(NotRun(error))),
         BranchError::Ended(_)
         | BranchError::DeadlinePassed
-        | BranchError::NoConnection { .. }
-        | BranchError::NotBegun { .. }
+        | BranchError::NoConnection(_)
+        | BranchError::NotBegun(_)
         | BranchError::NotEnlisted(_) => sqlx::Error::Io(io::Error::other(NotRun(error))),
     }
 }

@@ -107,8 +107,8 @@ fn not_begun(error: &BranchError) -> AbortReason {
     let kind = match error {
         BranchError::DeadlinePassed => AbortKind::Deadline,
         BranchError::NotStarted
-        | BranchError::NoConnection { .. }
-        | BranchError::NotBegun { .. }
+        | BranchError::NoConnection(_)
+        | BranchError::NotBegun(_)
         | BranchError::Ended(_)
         | BranchError::NotEnlisted(_) => AbortKind::LocalFailure,
     };

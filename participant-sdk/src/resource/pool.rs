@@ -15,7 +15,7 @@ use tokio::runtime::Handle;
 use tokio::time::{timeout, timeout_at};
 
 use super::ages::Ages;
-use super::errors::{BranchError, describe};
+use super::errors::{BranchError, local_failure};
 use crate::context::Context;
 
 /// How often to look at a pool's options while waiting for a connection.
@@ -183,7 +183,7 @@ pub(super) async fn connection<S: Source + ?Sized>(
 ) -> Result<S::Taken, BranchError> {
     match timeout_at(deadline.into(), take(pool)).await {
         Ok(Ok(connection)) => Ok(connection),
-        Ok(Err(error)) => Err(BranchError::NoConnection { message: describe(&error).into() }),
+        Ok(Err(error)) => Err(BranchError::NoConnection(local_failure(&error))),
         Err(_) => Err(BranchError::DeadlinePassed),
     }
 }

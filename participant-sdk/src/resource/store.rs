@@ -140,7 +140,7 @@ impl<S: Store> StoreResource<S> {
     pub async fn add(&self, context: &Context, change: S::Change) -> Result<(), BranchError> {
         let enlister = self.inner.state().enlister.clone().ok_or(BranchError::NotStarted)?;
         let availability = enlister.availability(&self.inner.name);
-        availability.check().await.map_err(|message| BranchError::NoConnection { message })?;
+        availability.check().await.map_err(|outage| BranchError::no_connection(&outage))?;
 
         // While `turn` is alive, no hook runs for the branch, so the vote cannot miss this change.
         let turn = enlister.begin_as(BranchId::of_store, context, &self.inner.name).await;

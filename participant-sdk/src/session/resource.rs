@@ -9,7 +9,7 @@ use pactum_core::coordinator::{Operation, RegisterAnswer};
 use pactum_core::deadlock::LockWait;
 use pactum_core::id::{Cluster, PreparedName, ResourceName};
 use pactum_core::outcome::BranchOutcome;
-use pactum_core::vote::{AbortReason, Evidence};
+use pactum_core::vote::{AbortKind, AbortReason, Evidence};
 
 use super::enlister::Enlister;
 use super::examine::{BranchFinding, BranchPresence, BranchQuestion, PreparedFindings};
@@ -389,12 +389,23 @@ impl From<PreparedBranch> for BranchFinding {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HookError {
     message: String,
+    reason: Option<AbortReason>,
 }
 
 impl HookError {
     /// Makes an error from a message. Say what happened and, if an operator must act, what to do.
     pub fn new(message: impl Into<String>) -> Self {
-        Self { message: message.into() }
+        Self { message: message.into(), reason: None }
+    }
+
+    /// Keeps the database's error as data.
+    pub(crate) fn because(self, reason: AbortReason) -> Self {
+        Self { reason: Some(reason), ..self }
+    }
+
+    /// Why a branch fails that has met this error.
+    pub(crate) fn reason(&self) -> AbortReason {
+        self.reason.clone().unwrap_or_else(|| AbortReason::new(AbortKind::LocalFailure, &self.message))
     }
 }
 

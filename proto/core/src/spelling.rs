@@ -1,7 +1,7 @@
 //! How facts are spelled for released peers and in stored records. No other module knows these spellings.
 //!
-//! Released programs build [`AbortReason`] and [`Evidence`](crate::vote::Evidence) from their fields, and released logs store
-//! only those. So a fact that was added later is kept inside such a field. The rules see it as a type, such as
+//! A record stores only the kind and the message of an [`AbortReason`], and the two halves of an
+//! [`Evidence`](crate::vote::Evidence). So further facts are kept inside these fields. The rules see them as types, such as
 //! [`AbortCause`], [`BranchKind`] or [`Nesting`]. None of the spellings may change.
 //!
 //! What is written here reads back as the same fact, whatever text stands beside it. A text is cut before the fact is added,
@@ -32,44 +32,40 @@ pub const DESCRIPTION_LABEL: &str = "pactum.describes";
 
 const SQLSTATE_BYTES: usize = 5;
 /// PostgreSQL's names have 63 bytes in the server's encoding, which become at most three times as many in UTF-8.
-const CONSTRAINT_BYTES_MAX: usize = 189;
+pub const CONSTRAINT_BYTES_MAX: usize = 189;
 
 /// The longest new message with a cause. Released coordinators put a resource's name before it, and then cut its end.
 pub(crate) const CAUSED_BYTES_MAX: usize = AbortReason::MESSAGE_BYTES_MAX - 100;
 
-/// The reason that a peer or a record has spelled. A message that is too long loses a part of its text, but not its cause.
+/// Reads the reason in a record, or in a message that states no cause. A message that is too long loses a part of its text,
+/// but not its cause.
 pub fn read_reason(kind: AbortKind, message: &str) -> AbortReason {
-    if message.len() <= AbortReason::MESSAGE_BYTES_MAX {
-        return AbortReason { kind, message: message.into() };
-    }
     let (cause, text) = split_reason(kind, message);
+    if message.len() <= AbortReason::MESSAGE_BYTES_MAX {
+        return AbortReason::from_parts(kind, message, cause, text);
+    }
     write_reason(kind, cause, text, AbortReason::MESSAGE_BYTES_MAX)
 }
 
-/// The reason of a peer that has stated the cause in a field. The field wins over the words.
+/// The reason of a peer that has stated the cause in a field. Its message gets the words for that cause, unless it has them.
 pub fn stated_reason(kind: AbortKind, cause: AbortCause<'_>, message: &str) -> AbortReason {
-    match (cause, split_reason(kind, message).0) {
-        (_, Some(spelled)) if spelled == cause => read_reason(kind, message),
-        // Released programs expect the same value of the field for both.
-        (AbortCause::Deadlock, Some(AbortCause::DeadlockWithItself)) => read_reason(kind, message),
-        // Their words continue a sentence, which needs a subject.
-        (AbortCause::Withdrawn | AbortCause::LoneCommit | AbortCause::SuspectedLoneCommit, _) => {
-            AbortReason::caused_by(cause, &format!("{message}; the branch"))
-        }
-        _ => AbortReason::caused_by(cause, message),
-    }
+    let kind = if cause.kinds().contains(&kind) { kind } else { cause.kinds()[0] };
+    let (before, after) = words_around(cause);
+    let text = match message.strip_prefix(before).and_then(|rest| rest.strip_suffix(&after)) {
+        Some(text) => text.to_owned(),
+        // The words for these causes continue a sentence, which needs a subject.
+        None if cause.kinds() == [AbortKind::LocalFailure] => format!("{message}; the branch"),
+        None => message.to_owned(),
+    };
+    write_reason(kind, Some(cause), &text, AbortReason::MESSAGE_BYTES_MAX)
 }
 
-/// A deadlock whose message tells whether it is one of a transaction with itself.
-pub(crate) fn read_deadlock(message: &str) -> AbortReason {
-    match message.strip_prefix(&DEADLOCK_WITH_ITSELF[DEADLOCK.len()..]) {
-        Some(text) => AbortReason::caused_by(AbortCause::DeadlockWithItself, text),
-        None => AbortReason::caused_by(AbortCause::Deadlock, message),
-    }
+fn is_sqlstate(text: &str) -> bool {
+    text.len() == SQLSTATE_BYTES && text.bytes().all(|byte| byte.is_ascii_alphanumeric())
 }
 
 /// The cause in a message, and the text beside it.
-pub(crate) fn split_reason(kind: AbortKind, message: &str) -> (Option<AbortCause<'_>>, &str) {
+fn split_reason(kind: AbortKind, message: &str) -> (Option<AbortCause<'_>>, &str) {
     let found = match kind {
         // The statement comes first, since a released coordinator may have put a resource named `deadlock` before it.
         AbortKind::LockTimeout => split_statement(message).or_else(|| split_deadlock(message)),
@@ -107,9 +103,7 @@ fn split_statement(message: &str) -> Option<(AbortCause<'_>, &str)> {
     let (text, end) = message.strip_suffix(')')?.rsplit_once(SQLSTATE)?;
     let (sqlstate, constraint) =
         end.split_once(CONSTRAINT).map_or((end, None), |(code, name)| (code, Some(name)));
-    let is_code =
-        sqlstate.len() == SQLSTATE_BYTES && sqlstate.bytes().all(|byte| byte.is_ascii_alphanumeric());
-    is_code.then_some((AbortCause::Statement { sqlstate, constraint }, text))
+    is_sqlstate(sqlstate).then_some((AbortCause::Statement { sqlstate, constraint }, text))
 }
 
 /// Spells a cause around a text.
@@ -119,6 +113,8 @@ pub(crate) fn write_reason(
     text: &str,
     bytes_max: usize,
 ) -> AbortReason {
+    let cause = cause
+        .filter(|cause| !matches!(cause, AbortCause::Statement { sqlstate, .. } if !is_sqlstate(sqlstate)));
     let (before, after) = cause.map_or_default(words_around);
     // The wire would remove zero bytes and the log would widen them. Either could change what the message spells.
     if text.contains('\0') {
@@ -134,7 +130,7 @@ pub(crate) fn write_reason(
     if is_misread || seems_deadlock {
         message = [before, "\"", cut(text, room - 2), "\"", &after].concat();
     }
-    AbortReason { kind, message: message.into() }
+    AbortReason::from_parts(kind, &message, cause, &message[before.len()..message.len() - after.len()])
 }
 
 /// What stands before the text, and what after it.
@@ -150,7 +146,7 @@ fn words_around(cause: AbortCause<'_>) -> (&'static str, String) {
             let named = constraint.map(|name| [CONSTRAINT, cut(name, CONSTRAINT_BYTES_MAX)].concat());
             // Readers take the last SQLSTATE, so the constraint's name must not spell one.
             let named = named.unwrap_or_default().replace(SQLSTATE.trim_start(), "(sqlstate ");
-            ("", [SQLSTATE, cut(sqlstate, SQLSTATE_BYTES), &named, ")"].concat())
+            ("", [SQLSTATE, sqlstate, &named, ")"].concat())
         }
     }
 }

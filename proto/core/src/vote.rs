@@ -107,28 +107,30 @@ pub struct AbortReason {
     pub kind: AbortKind,
     /// One sentence for people; may name a branch or carry a database's message.
     pub message: Arc<str>,
+    /// A thin pointer, since most reasons have none.
+    caused: Option<Arc<Caused>>,
+}
+
+/// A cause, and the part of the message that does not spell it.
+#[derive(PartialEq, Eq, Hash, Debug)]
+enum Caused {
+    By { cause: AbortCause<'static>, text: Box<str> },
+    Statement { sqlstate: Box<str>, constraint: Option<Box<str>>, text: Box<str> },
 }
 
 impl AbortReason {
     /// Longest message kept, in bytes; a longer one is cut at a character boundary.
     pub const MESSAGE_BYTES_MAX: usize = 512;
 
-    /// A reason without a [cause](Self::cause). Its text is cut to [`Self::MESSAGE_BYTES_MAX`], and put in quotes if a
-    /// released program would read a cause in it. To add words to another reason, use [`within`](Self::within).
+    /// A reason without a [cause](Self::cause). Its text is cut to [`Self::MESSAGE_BYTES_MAX`], and put in quotes if it
+    /// would have a cause when it is read from the log. To add words to another reason, use [`within`](Self::within).
     pub fn new(kind: AbortKind, message: &str) -> Self {
         spelling::write_reason(kind, None, message, Self::MESSAGE_BYTES_MAX)
     }
 
     /// A reason with a cause, and with the kind that belongs to it. The text says where it has happened.
     pub fn caused_by(cause: AbortCause<'_>, text: &str) -> Self {
-        let kind = match cause {
-            AbortCause::Deadlock | AbortCause::DeadlockWithItself => AbortKind::LockTimeout,
-            AbortCause::Withdrawn | AbortCause::LoneCommit | AbortCause::SuspectedLoneCommit => {
-                AbortKind::LocalFailure
-            }
-            AbortCause::Statement { .. } => AbortKind::VotedNo,
-            AbortCause::Outage => AbortKind::NotAttached,
-        };
+        let kind = cause.kinds()[0];
         spelling::write_reason(kind, Some(cause), text, spelling::CAUSED_BYTES_MAX)
     }
 
@@ -139,16 +141,61 @@ impl AbortReason {
         spelling::write_reason(kind, Some(cause), text, spelling::CAUSED_BYTES_MAX)
     }
 
-    /// What has happened, if that is known more closely than the kind says.
-    pub fn cause(&self) -> Option<AbortCause<'_>> {
-        spelling::split_reason(self.kind, &self.message).0
+    /// `message` is `text` with the words for the cause around it.
+    pub(crate) fn from_parts(
+        kind: AbortKind,
+        message: &str,
+        cause: Option<AbortCause<'_>>,
+        text: &str,
+    ) -> Self {
+        let by = |cause| Caused::By { cause, text: text.into() };
+        let caused = cause.map(|cause| match cause {
+            AbortCause::Statement { sqlstate, constraint } => Caused::Statement {
+                sqlstate: sqlstate.into(),
+                constraint: constraint.map(Into::into),
+                text: text.into(),
+            },
+            AbortCause::Deadlock => by(AbortCause::Deadlock),
+            AbortCause::DeadlockWithItself => by(AbortCause::DeadlockWithItself),
+            AbortCause::Withdrawn => by(AbortCause::Withdrawn),
+            AbortCause::LoneCommit => by(AbortCause::LoneCommit),
+            AbortCause::SuspectedLoneCommit => by(AbortCause::SuspectedLoneCommit),
+            AbortCause::Outage => by(AbortCause::Outage),
+        });
+        Self { kind, message: message.into(), caused: caused.map(Arc::new) }
     }
 
-    /// The same for operators and for the log. A database's error and a resource's no vote may quote the application's values, so
+    /// What has happened, if that is known more closely than the kind says.
+    pub fn cause(&self) -> Option<AbortCause<'_>> {
+        self.cause_and_text().0
+    }
+
+    fn cause_and_text(&self) -> (Option<AbortCause<'_>>, &str) {
+        match self.caused.as_deref() {
+            None => (None, &self.message),
+            Some(Caused::By { cause, text }) => (Some(*cause), text),
+            Some(Caused::Statement { sqlstate, constraint, text }) => {
+                (Some(AbortCause::Statement { sqlstate, constraint: constraint.as_deref() }), text)
+            }
+        }
+    }
+
+    /// The same reason as one of another kind. It keeps its cause if that kind can have it.
+    #[must_use]
+    pub fn with_kind(&self, kind: AbortKind) -> Self {
+        match self.cause_and_text() {
+            (Some(cause), text) if cause.kinds().contains(&kind) => {
+                spelling::write_reason(kind, Some(cause), text, Self::MESSAGE_BYTES_MAX)
+            }
+            _ => Self::new(kind, &self.message),
+        }
+    }
+
+    /// The reason for operators and for the log. A database's error and a resource's no vote may quote the application's values, so
     /// only the resource, the SQLSTATE and the constraint stay of them. Pactum's own words stay whole.
     #[must_use]
     pub fn without_values(&self) -> Self {
-        let (cause, text) = spelling::split_reason(self.kind, &self.message);
+        let (cause, text) = self.cause_and_text();
         let what = match cause {
             Some(AbortCause::Statement { sqlstate, .. }) => failure_of(sqlstate),
             None if self.kind == AbortKind::VotedNo => "it has voted no",
@@ -165,14 +212,14 @@ impl AbortReason {
     /// The same kind and cause, with `place` and a colon before the text.
     #[must_use]
     pub fn within(&self, place: &str) -> Self {
-        let (cause, text) = spelling::split_reason(self.kind, &self.message);
+        let (cause, text) = self.cause_and_text();
         spelling::write_reason(self.kind, cause, &[place, ": ", text].concat(), Self::MESSAGE_BYTES_MAX)
     }
 
     /// A deadlock across databases. Its kind is [`AbortKind::LockTimeout`], because programs that know only the first
     /// kinds repeat such a transaction. [`is_deadlock`](Self::is_deadlock) tells it apart.
     pub fn deadlock(message: &str) -> Self {
-        spelling::read_deadlock(message)
+        Self::caused_by(AbortCause::Deadlock, message)
     }
 
     /// Whether the transaction was aborted because of a deadlock across databases. Another try can succeed.
@@ -208,7 +255,7 @@ pub enum AbortCause<'a> {
     LoneCommit,
     /// The same may have happened, and the database could not tell.
     SuspectedLoneCommit,
-    /// PostgreSQL has refused a statement.
+    /// The database has refused a statement.
     Statement {
         /// The five characters of the error's code.
         sqlstate: &'a str,
@@ -217,6 +264,20 @@ pub enum AbortCause<'a> {
     },
     /// A database or the decision log is down. The transaction needed that part, or a lock that is held until it is back.
     Outage,
+}
+
+impl AbortCause<'_> {
+    /// The kinds of abort that can have this cause, the usual one first.
+    pub(crate) fn kinds(self) -> &'static [AbortKind] {
+        match self {
+            Self::Deadlock | Self::DeadlockWithItself => &[AbortKind::LockTimeout],
+            Self::Withdrawn | Self::LoneCommit | Self::SuspectedLoneCommit => &[AbortKind::LocalFailure],
+            Self::Statement { .. } => {
+                &[AbortKind::VotedNo, AbortKind::LocalFailure, AbortKind::LockTimeout, AbortKind::Deadline]
+            }
+            Self::Outage => &[AbortKind::NotAttached],
+        }
+    }
 }
 
 impl fmt::Display for AbortReason {

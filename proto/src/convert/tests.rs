@@ -55,7 +55,7 @@ fn a_deadlock_is_sent_as_a_kind_that_everybody_knows() {
     let reason = AbortReason::deadlock("it waited");
     let sent = v1::AbortReason::from(reason.clone());
     assert_eq!((sent.kind(), sent.exact_kind()), (v1::AbortKind::LockTimeout, v1::AbortKind::Deadlock));
-    let old = v1::AbortReason { exact_kind: 0, ..sent };
+    let old = v1::AbortReason { exact_kind: 0, cause: 0, ..sent };
     assert!(AbortReason::try_from(old).unwrap().is_deadlock());
     let other = v1::AbortReason::from(AbortReason::new(AbortKind::LockTimeout, "bank-a: deadlock detected"));
     assert_eq!(other.exact_kind(), v1::AbortKind::Unspecified);
@@ -177,12 +177,12 @@ fn a_reason_that_is_too_long_is_cut_at_a_character() {
 
 #[test]
 fn a_cause_arrives_also_through_a_peer_that_does_not_know_its_field() {
-    for (value, cause) in EXACT_KINDS {
+    for (cause, _, value) in CAUSES {
         let reason = AbortReason::caused_by(cause, "bank-a");
         let sent = v1::AbortReason::from(reason.clone());
         assert_eq!(sent.exact_kind, value);
         for exact_kind in [value, 0, 999] {
-            let received = v1::AbortReason { exact_kind, ..sent.clone() };
+            let received = v1::AbortReason { exact_kind, cause: 0, ..sent.clone() };
             assert_eq!(AbortReason::try_from(received).unwrap(), reason);
         }
     }
@@ -196,10 +196,33 @@ fn the_field_wins_over_the_words() {
         (102, Some(AbortCause::LoneCommit)),
         (103, Some(AbortCause::SuspectedLoneCommit)),
     ];
-    for (_, spelled) in EXACT_KINDS {
+    for (spelled, ..) in CAUSES {
         for (exact_kind, cause) in stated {
-            let sent = v1::AbortReason { exact_kind, ..AbortReason::caused_by(spelled, "bank-a").into() };
+            let sent =
+                v1::AbortReason { exact_kind, cause: 0, ..AbortReason::caused_by(spelled, "bank-a").into() };
             assert_eq!(AbortReason::try_from(sent).unwrap().cause(), cause);
         }
     }
+}
+
+#[test]
+fn a_stated_cause_needs_no_words_and_survives_a_record() {
+    let statement = AbortCause::Statement { sqlstate: "23505", constraint: Some("orders_pkey") };
+    for cause in CAUSES.map(|(cause, ..)| cause).into_iter().chain([statement]) {
+        let reason = AbortReason::caused_by(cause, "bank-a");
+        let sent = v1::AbortReason::from(reason.clone());
+        assert_eq!(AbortReason::try_from(sent.clone()).unwrap(), reason);
+
+        let message = "it failed (SQLSTATE 40001)".to_owned();
+        let received = AbortReason::try_from(v1::AbortReason { message, exact_kind: 0, ..sent }).unwrap();
+        assert_eq!(received.cause(), Some(cause));
+        assert_eq!(spelling::read_reason(received.kind, &received.message), received);
+    }
+}
+
+#[test]
+fn a_statement_without_a_valid_sqlstate_is_no_cause() {
+    let mut sent = v1::AbortReason::from(AbortReason::of_statement(AbortKind::VotedNo, "23505", None, "no"));
+    sent.sqlstate = "x".repeat(600);
+    assert_eq!(AbortReason::try_from(sent).unwrap().cause(), None);
 }

@@ -22,13 +22,11 @@ TIME_LEFT_MAX = 3600.0
 
 _LINE_ENTRIES_MAX = 64
 _MESSAGE_BYTES_MAX = 512
-#: The longest text before a cause. Released coordinators put a name before the message, and then cut its end.
+#: The longest text before a SQLSTATE. A coordinator puts the name of the resource before the message.
 _CAUSED_BYTES_MAX = 390
 _CONTEXT = re.compile(r"([0-9a-f]{32})-([0-9a-f]{32})-(0|[1-9][0-9]{0,6})", re.ASCII)
 _BRANCH = re.compile(r"([0-9a-f]{16}):([a-z0-9][a-z0-9._-]{0,63}):([0-9a-f]{32}):([01])", re.ASCII)
 
-#: How a stored reason ends if a service has sent COMMIT in its branch.
-_LONE_COMMIT = "committed alone: the local transaction was ended by its user, with COMMIT"
 
 
 class BranchKind(Enum):
@@ -115,23 +113,22 @@ def read_stand_in(branch: types.Branch) -> Failure | None:
 def write_reason(kind: types.AbortKind, text: str, sqlstate: str | None) -> types.AbortReason:
     """`sqlstate` is that of the statement that the server has refused, if any."""
     if sqlstate:
-        return types.AbortReason(kind=kind, message=f"{short(text, _CAUSED_BYTES_MAX)} (SQLSTATE {sqlstate})")
+        message = f"{short(text, _CAUSED_BYTES_MAX)} (SQLSTATE {sqlstate})"
+        return types.AbortReason(kind=kind, message=message, cause=types.ABORT_CAUSE_STATEMENT, sqlstate=sqlstate)
 
     # The message may quote the service's own text, which must not be read as a fact.
     only_text = cast("types.AbortKind", types.ABORT_CAUSE_NONE)
-    return types.AbortReason(kind=kind, message=short(text), exact_kind=only_text)
+    return types.AbortReason(kind=kind, message=short(text), cause=types.ABORT_CAUSE_NONE, exact_kind=only_text)
 
 
 def is_outage(reason: types.AbortReason) -> bool:
-    """Whether the message names a part that is down."""
-    return reason.message.startswith("outage: ")
+    """Whether a part is down. The message names it."""
+    return reason.cause == types.ABORT_CAUSE_OUTAGE
 
 
 def is_lone_commit(reason: types.AbortReason) -> bool:
     """Whether a service has committed its work by hand, or may have."""
-    if reason.exact_kind:
-        return int(reason.exact_kind) in (types.ABORT_CAUSE_LONE_COMMIT, types.ABORT_CAUSE_SUSPECTED_LONE_COMMIT)
-    return reason.kind == types.ABORT_KIND_LOCAL_FAILURE and reason.message.endswith(_LONE_COMMIT)
+    return int(reason.exact_kind) in (types.ABORT_CAUSE_LONE_COMMIT, types.ABORT_CAUSE_SUSPECTED_LONE_COMMIT)
 
 
 def anchor_without_writes(anchor: str) -> str:

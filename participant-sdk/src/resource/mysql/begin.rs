@@ -29,7 +29,7 @@ use super::{marker, restart};
 use crate::context::Context;
 use crate::resource::ages::Age;
 use crate::resource::database::Local;
-use crate::resource::errors::{BranchError, describe};
+use crate::resource::errors::{BranchError, local_failure};
 use crate::resource::limits::{bounded, limited};
 use crate::resource::options::BeginOptions;
 use crate::resource::pool::{self, Doubtful, InTransaction, RollBack, Source as _};
@@ -169,8 +169,7 @@ impl LocalTransaction {
         options: BeginOptions,
     ) -> Result<Self, BranchError> {
         let server = inner.server().await;
-        let server =
-            server.map_err(|error| BranchError::NoConnection { message: error.to_string().into() })?;
+        let server = server.map_err(|error| BranchError::NoConnection(error.reason()))?;
         let begin_on = |connection| begin_on(inner, &server, connection, name, deadline, options);
         pool::begin(&inner.pool, &inner.ages, name, deadline, begin_on).await
     }
@@ -330,7 +329,7 @@ async fn begin_on(
     };
     limited(left.saturating_add(ABANDONED_GRACE.get()), begin)
         .await
-        .map_err(|error| BranchError::NotBegun { message: describe(&error).into() })?;
+        .map_err(|error| BranchError::NotBegun(local_failure(&error)))?;
     let how = XaRollback {
         pool: inner.pool.clone(),
         xid: options.may_write().then(|| xid.clone()),

@@ -34,7 +34,7 @@ use super::{MysqlResource, guards, locks, prepare, restart, waits};
 use crate::context::Context;
 use crate::resource::backlog::Listing as _;
 use crate::resource::ending;
-use crate::resource::errors::{BranchError, describe};
+use crate::resource::errors::{BranchError, local_failure};
 use crate::resource::lent::early_votes::Early;
 use crate::resource::lent::{AnyLent, Enlistment, JoinError, Lender, Named};
 use crate::resource::limits::{bounded, limited};
@@ -137,7 +137,7 @@ async fn join(
 }
 
 fn no_connection(error: &HookError) -> BranchError {
-    BranchError::NoConnection { message: error.to_string().into() }
+    BranchError::NoConnection(error.reason())
 }
 
 /// A lent session with an XA transaction. It outlasts the [`Enlistment`] of a branch that aborts, until it is rolled back.
@@ -177,7 +177,7 @@ impl XaSession {
         let sql = session_of(sql.text("; SELECT CAST("), &SessionName::new(&self.name));
         let sql = self.sole_lock(sql.text(" AS BINARY), CAST(GET_LOCK(")).text(", 0) AS BINARY) LIMIT 1");
 
-        let not_begun = |message: String| JoinError::from(BranchError::NotBegun { message: message.into() });
+        let not_begun = |reason| JoinError::from(BranchError::NotBegun(reason));
         let guarded = || [self.inner.restarts.guard().as_str(), sql.as_str()].concat();
         let mut answer = bounded(session.send(&guarded())).await;
         if answer.as_ref().is_err_and(restart::is_unsettled) {
@@ -186,7 +186,7 @@ impl XaSession {
         }
         let answer = answer.map_err(|error| match number(&error) {
             Some(IN_TRANSACTION) => JoinError::HasBegun,
-            _ => not_begun(describe(&error)),
+            _ => not_begun(local_failure(&error)),
         })?;
         let Some((Ok(id), is_sole)) = answer
             .rows
@@ -194,7 +194,7 @@ impl XaSession {
             .and_then(|row| row.split_first())
             .map(|(id, rest)| (id.parse(), rest == ["1"]))
         else {
-            return Err(not_begun(String::from("its answer cannot be read")));
+            return Err(BranchError::not_begun("its answer cannot be read").into());
         };
         (self.id, self.is_read_only) = (id, answer.is_read_only);
         self.writes_at_begin = answer.rows.split_last().and_then(|(_, counts)| sum_of_writes(counts));

@@ -30,7 +30,7 @@ pub(in crate::resource) async fn catch_up<D: Database>(
     // Other requests share the queries of this wait. A separate task keeps those queries running even if this future is
     // dropped or no longer polled.
     let waiting = tokio::spawn(wait(Arc::clone(database), context, used));
-    let stopped = || BranchError::NoConnection { message: Arc::from("the runtime is shutting down") };
+    let stopped = || BranchError::no_connection("the runtime is shutting down");
     waiting.await.unwrap_or_else(|_| Err(stopped()))?;
     context.caught_up(database.name(), clock);
     Ok(true)
@@ -58,9 +58,7 @@ pub(in crate::resource) fn wait<D: Database>(
         let wait = Wait { coordinators: &enlister, database: &*database, used: Some(used) };
         match timeout_at(deadline, wait.run()).await {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(CatchUpError::Database { problem, .. })) => {
-                Err(BranchError::NoConnection { message: problem.into() })
-            }
+            Ok(Err(CatchUpError::Database { problem, .. })) => Err(BranchError::no_connection(&problem)),
             Ok(Err(behind)) => {
                 Err(BranchError::Ended(AbortReason::caused_by(AbortCause::Outage, &behind.to_string())))
             }
@@ -72,9 +70,9 @@ pub(in crate::resource) fn wait<D: Database>(
 fn abort(context: &Context, error: &BranchError) {
     context.interrupt_for(match error {
         BranchError::Ended(reason) => reason.clone(),
-        BranchError::NoConnection { message } => AbortReason::caused_by(AbortCause::Outage, message),
+        BranchError::NoConnection(reason) => AbortReason::caused_by(AbortCause::Outage, &reason.message),
         BranchError::DeadlinePassed => error.reason(AbortKind::Deadline),
-        BranchError::NotStarted | BranchError::NotBegun { .. } | BranchError::NotEnlisted(_) => {
+        BranchError::NotStarted | BranchError::NotBegun(_) | BranchError::NotEnlisted(_) => {
             error.reason(AbortKind::LocalFailure)
         }
     });

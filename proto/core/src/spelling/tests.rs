@@ -47,7 +47,7 @@ fn assert_keeps(reason: &AbortReason, cause: Option<AbortCause<'_>>) {
 #[test]
 fn causes_are_spelled_as_they_were_released() {
     for (cause, kind, message) in RELEASED {
-        assert_eq!(AbortReason::caused_by(cause, "x"), AbortReason { kind, message: message.into() });
+        assert_eq!(AbortReason::caused_by(cause, "x"), read_reason(kind, message));
         assert_eq!(read_reason(kind, message).cause(), Some(cause));
         assert_eq!(&*AbortReason::new(AbortKind::Requested, message).message, message);
     }
@@ -60,6 +60,15 @@ fn no_text_becomes_a_cause_or_changes_one() {
             assert_keeps(&AbortReason::new(kind, &text), None);
             assert_keeps(&AbortReason::caused_by(cause, &text), Some(cause));
         }
+    }
+}
+
+#[test]
+fn a_cause_does_not_depend_on_the_message() {
+    for (cause, ..) in RELEASED {
+        let mut reason = AbortReason::caused_by(cause, "x");
+        reason.message = "other words".into();
+        assert_eq!(reason.cause(), Some(cause));
     }
 }
 

@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from google.protobuf import duration_pb2 as google_dot_protobuf_dot_duration__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x15pactum/v1/types.proto\x12\tpactum.v1\x1a\x1egoogle/protobuf/duration.proto\"1\n\rTransactionId\x12\x13\n\x0bincarnation\x18\x01 \x01(\x0c\x12\x0b\n\x03gid\x18\x02 \x01(\x0c\"H\n\x06\x42ranch\x12\n\n\x02id\x18\x01 \x01(\x06\x12\x10\n\x08resource\x18\x02 \x01(\t\x12\x10\n\x08instance\x18\x03 \x01(\x0c\x12\x0e\n\x06marker\x18\x04 \x01(\x08\"-\n\x08\x45vidence\x12\x11\n\texecution\x18\x01 \x01(\t\x12\x0e\n\x06\x61nchor\x18\x02 \x01(\t\"l\n\x0b\x41\x62ortReason\x12\"\n\x04kind\x18\x01 \x01(\x0e\x32\x14.pactum.v1.AbortKind\x12\x0f\n\x07message\x18\x02 \x01(\t\x12(\n\nexact_kind\x18\x03 \x01(\x0e\x32\x14.pactum.v1.AbortKind\"\xc0\x01\n\x07Outcome\x12&\n\x05state\x18\x01 \x01(\x0e\x32\x17.pactum.v1.OutcomeState\x12&\n\x06reason\x18\x02 \x01(\x0b\x32\x16.pactum.v1.AbortReason\x12\x11\n\tread_only\x18\x03 \x01(\x08\x12%\n\nunfinished\x18\x04 \x03(\x0b\x32\x11.pactum.v1.Branch\x12+\n\theuristic\x18\x05 \x01(\x0e\x32\x18.pactum.v1.BranchOutcome\"\x8b\x01\n\x07\x44\x65tails\x12\x0c\n\x04name\x18\x01 \x01(\t\x12.\n\x06labels\x18\x02 \x03(\x0b\x32\x1e.pactum.v1.Details.LabelsEntry\x12\x13\n\x0btraceparent\x18\x03 \x01(\t\x1a-\n\x0bLabelsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\x7f\n\tCallError\x12\x0c\n\x04\x63ode\x18\x01 \x01(\x05\x12\x0f\n\x07message\x18\x02 \x01(\t\x12\x0e\n\x06reason\x18\x03 \x01(\t\x12\x13\n\x0bpactum_code\x18\x04 \x01(\t\x12.\n\x0bretry_after\x18\x05 \x01(\x0b\x32\x19.google.protobuf.Duration*O\n\x07\x46\x65\x61ture\x12\x17\n\x13\x46\x45\x41TURE_UNSPECIFIED\x10\x00\x12\x13\n\x0f\x46\x45\x41TURE_REFUSED\x10\x01\x12\x16\n\x12\x46\x45\x41TURE_LOCK_WAITS\x10\x02*b\n\nCapability\x12\x1a\n\x16\x43\x41PABILITY_UNSPECIFIED\x10\x00\x12\x1b\n\x17\x43\x41PABILITY_COMMIT_ORDER\x10\x64\x12\x1b\n\x17\x43\x41PABILITY_OLDEST_FIRST\x10\x65*\x9e\x01\n\nAbortCause\x12\x1b\n\x17\x41\x42ORT_CAUSE_UNSPECIFIED\x10\x00\x12\x14\n\x10\x41\x42ORT_CAUSE_NONE\x10\x64\x12\x19\n\x15\x41\x42ORT_CAUSE_WITHDRAWN\x10\x65\x12\x1b\n\x17\x41\x42ORT_CAUSE_LONE_COMMIT\x10\x66\x12%\n!ABORT_CAUSE_SUSPECTED_LONE_COMMIT\x10g*\xd8\x02\n\tAbortKind\x12\x1a\n\x16\x41\x42ORT_KIND_UNSPECIFIED\x10\x00\x12\x18\n\x14\x41\x42ORT_KIND_REQUESTED\x10\x01\x12\x17\n\x13\x41\x42ORT_KIND_VOTED_NO\x10\x02\x12\x1c\n\x18\x41\x42ORT_KIND_LOCAL_FAILURE\x10\x03\x12\x1b\n\x17\x41\x42ORT_KIND_LOCK_TIMEOUT\x10\x04\x12\x17\n\x13\x41\x42ORT_KIND_DEADLINE\x10\x05\x12\x1b\n\x17\x41\x42ORT_KIND_NOT_ATTACHED\x10\x06\x12!\n\x1d\x41\x42ORT_KIND_BRANCH_SET_DIFFERS\x10\x07\x12\x17\n\x13\x41\x42ORT_KIND_RESOLVED\x10\x08\x12\x1a\n\x16\x41\x42ORT_KIND_OWNER_ENDED\x10\t\x12\x1a\n\x16\x41\x42ORT_KIND_LOG_REFUSED\x10\n\x12\x17\n\x13\x41\x42ORT_KIND_DEADLOCK\x10\x0b*\x80\x02\n\rBranchOutcome\x12\x1e\n\x1a\x42RANCH_OUTCOME_UNSPECIFIED\x10\x00\x12\x1c\n\x18\x42RANCH_OUTCOME_COMMITTED\x10\x01\x12\x1a\n\x16\x42RANCH_OUTCOME_ABORTED\x10\x02\x12&\n\"BRANCH_OUTCOME_HEURISTIC_COMMITTED\x10\x03\x12$\n BRANCH_OUTCOME_HEURISTIC_ABORTED\x10\x04\x12\"\n\x1e\x42RANCH_OUTCOME_HEURISTIC_MIXED\x10\x05\x12#\n\x1f\x42RANCH_OUTCOME_HEURISTIC_HAZARD\x10\x06*\xd5\x01\n\x0cOutcomeState\x12\x1d\n\x19OUTCOME_STATE_UNSPECIFIED\x10\x00\x12\x19\n\x15OUTCOME_STATE_PENDING\x10\x01\x12\x1b\n\x17OUTCOME_STATE_COMMITTED\x10\x02\x12\x19\n\x15OUTCOME_STATE_ABORTED\x10\x03\x12\x19\n\x15OUTCOME_STATE_UNKNOWN\x10\x04\x12\x1b\n\x17OUTCOME_STATE_NO_RECORD\x10\x05\x12\x1b\n\x17OUTCOME_STATE_FORGOTTEN\x10\x06*B\n\x04Wait\x12\x14\n\x10WAIT_UNSPECIFIED\x10\x00\x12\x11\n\rWAIT_FINISHED\x10\x01\x12\x11\n\rWAIT_DECISION\x10\x02\x42X\n\rdev.pactum.v1P\x01Z9github.com/pactum-project/pactum/proto/pactum/v1;pactumv1\xaa\x02\tPactum.V1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x15pactum/v1/types.proto\x12\tpactum.v1\x1a\x1egoogle/protobuf/duration.proto\"1\n\rTransactionId\x12\x13\n\x0bincarnation\x18\x01 \x01(\x0c\x12\x0b\n\x03gid\x18\x02 \x01(\x0c\"H\n\x06\x42ranch\x12\n\n\x02id\x18\x01 \x01(\x06\x12\x10\n\x08resource\x18\x02 \x01(\t\x12\x10\n\x08instance\x18\x03 \x01(\x0c\x12\x0e\n\x06marker\x18\x04 \x01(\x08\"-\n\x08\x45vidence\x12\x11\n\texecution\x18\x01 \x01(\t\x12\x0e\n\x06\x61nchor\x18\x02 \x01(\t\"\xb8\x01\n\x0b\x41\x62ortReason\x12\"\n\x04kind\x18\x01 \x01(\x0e\x32\x14.pactum.v1.AbortKind\x12\x0f\n\x07message\x18\x02 \x01(\t\x12(\n\nexact_kind\x18\x03 \x01(\x0e\x32\x14.pactum.v1.AbortKind\x12$\n\x05\x63\x61use\x18\x04 \x01(\x0e\x32\x15.pactum.v1.AbortCause\x12\x10\n\x08sqlstate\x18\x05 \x01(\t\x12\x12\n\nconstraint\x18\x06 \x01(\t\"\xc0\x01\n\x07Outcome\x12&\n\x05state\x18\x01 \x01(\x0e\x32\x17.pactum.v1.OutcomeState\x12&\n\x06reason\x18\x02 \x01(\x0b\x32\x16.pactum.v1.AbortReason\x12\x11\n\tread_only\x18\x03 \x01(\x08\x12%\n\nunfinished\x18\x04 \x03(\x0b\x32\x11.pactum.v1.Branch\x12+\n\theuristic\x18\x05 \x01(\x0e\x32\x18.pactum.v1.BranchOutcome\"\x8b\x01\n\x07\x44\x65tails\x12\x0c\n\x04name\x18\x01 \x01(\t\x12.\n\x06labels\x18\x02 \x03(\x0b\x32\x1e.pactum.v1.Details.LabelsEntry\x12\x13\n\x0btraceparent\x18\x03 \x01(\t\x1a-\n\x0bLabelsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\x7f\n\tCallError\x12\x0c\n\x04\x63ode\x18\x01 \x01(\x05\x12\x0f\n\x07message\x18\x02 \x01(\t\x12\x0e\n\x06reason\x18\x03 \x01(\t\x12\x13\n\x0bpactum_code\x18\x04 \x01(\t\x12.\n\x0bretry_after\x18\x05 \x01(\x0b\x32\x19.google.protobuf.Duration*O\n\x07\x46\x65\x61ture\x12\x17\n\x13\x46\x45\x41TURE_UNSPECIFIED\x10\x00\x12\x13\n\x0f\x46\x45\x41TURE_REFUSED\x10\x01\x12\x16\n\x12\x46\x45\x41TURE_LOCK_WAITS\x10\x02*b\n\nCapability\x12\x1a\n\x16\x43\x41PABILITY_UNSPECIFIED\x10\x00\x12\x1b\n\x17\x43\x41PABILITY_COMMIT_ORDER\x10\x64\x12\x1b\n\x17\x43\x41PABILITY_OLDEST_FIRST\x10\x65*\x91\x02\n\nAbortCause\x12\x1b\n\x17\x41\x42ORT_CAUSE_UNSPECIFIED\x10\x00\x12\x14\n\x10\x41\x42ORT_CAUSE_NONE\x10\x64\x12\x19\n\x15\x41\x42ORT_CAUSE_WITHDRAWN\x10\x65\x12\x1b\n\x17\x41\x42ORT_CAUSE_LONE_COMMIT\x10\x66\x12%\n!ABORT_CAUSE_SUSPECTED_LONE_COMMIT\x10g\x12\x18\n\x14\x41\x42ORT_CAUSE_DEADLOCK\x10h\x12$\n ABORT_CAUSE_DEADLOCK_WITH_ITSELF\x10i\x12\x16\n\x12\x41\x42ORT_CAUSE_OUTAGE\x10j\x12\x19\n\x15\x41\x42ORT_CAUSE_STATEMENT\x10k*\xd8\x02\n\tAbortKind\x12\x1a\n\x16\x41\x42ORT_KIND_UNSPECIFIED\x10\x00\x12\x18\n\x14\x41\x42ORT_KIND_REQUESTED\x10\x01\x12\x17\n\x13\x41\x42ORT_KIND_VOTED_NO\x10\x02\x12\x1c\n\x18\x41\x42ORT_KIND_LOCAL_FAILURE\x10\x03\x12\x1b\n\x17\x41\x42ORT_KIND_LOCK_TIMEOUT\x10\x04\x12\x17\n\x13\x41\x42ORT_KIND_DEADLINE\x10\x05\x12\x1b\n\x17\x41\x42ORT_KIND_NOT_ATTACHED\x10\x06\x12!\n\x1d\x41\x42ORT_KIND_BRANCH_SET_DIFFERS\x10\x07\x12\x17\n\x13\x41\x42ORT_KIND_RESOLVED\x10\x08\x12\x1a\n\x16\x41\x42ORT_KIND_OWNER_ENDED\x10\t\x12\x1a\n\x16\x41\x42ORT_KIND_LOG_REFUSED\x10\n\x12\x17\n\x13\x41\x42ORT_KIND_DEADLOCK\x10\x0b*\x80\x02\n\rBranchOutcome\x12\x1e\n\x1a\x42RANCH_OUTCOME_UNSPECIFIED\x10\x00\x12\x1c\n\x18\x42RANCH_OUTCOME_COMMITTED\x10\x01\x12\x1a\n\x16\x42RANCH_OUTCOME_ABORTED\x10\x02\x12&\n\"BRANCH_OUTCOME_HEURISTIC_COMMITTED\x10\x03\x12$\n BRANCH_OUTCOME_HEURISTIC_ABORTED\x10\x04\x12\"\n\x1e\x42RANCH_OUTCOME_HEURISTIC_MIXED\x10\x05\x12#\n\x1f\x42RANCH_OUTCOME_HEURISTIC_HAZARD\x10\x06*\xd5\x01\n\x0cOutcomeState\x12\x1d\n\x19OUTCOME_STATE_UNSPECIFIED\x10\x00\x12\x19\n\x15OUTCOME_STATE_PENDING\x10\x01\x12\x1b\n\x17OUTCOME_STATE_COMMITTED\x10\x02\x12\x19\n\x15OUTCOME_STATE_ABORTED\x10\x03\x12\x19\n\x15OUTCOME_STATE_UNKNOWN\x10\x04\x12\x1b\n\x17OUTCOME_STATE_NO_RECORD\x10\x05\x12\x1b\n\x17OUTCOME_STATE_FORGOTTEN\x10\x06*B\n\x04Wait\x12\x14\n\x10WAIT_UNSPECIFIED\x10\x00\x12\x11\n\rWAIT_FINISHED\x10\x01\x12\x11\n\rWAIT_DECISION\x10\x02\x42X\n\rdev.pactum.v1P\x01Z9github.com/pactum-project/pactum/proto/pactum/v1;pactumv1\xaa\x02\tPactum.V1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -35,34 +35,34 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._serialized_options = b'\n\rdev.pactum.v1P\001Z9github.com/pactum-project/pactum/proto/pactum/v1;pactumv1\252\002\tPactum.V1'
   _globals['_DETAILS_LABELSENTRY']._loaded_options = None
   _globals['_DETAILS_LABELSENTRY']._serialized_options = b'8\001'
-  _globals['_FEATURE']._serialized_start=816
-  _globals['_FEATURE']._serialized_end=895
-  _globals['_CAPABILITY']._serialized_start=897
-  _globals['_CAPABILITY']._serialized_end=995
-  _globals['_ABORTCAUSE']._serialized_start=998
-  _globals['_ABORTCAUSE']._serialized_end=1156
-  _globals['_ABORTKIND']._serialized_start=1159
-  _globals['_ABORTKIND']._serialized_end=1503
-  _globals['_BRANCHOUTCOME']._serialized_start=1506
-  _globals['_BRANCHOUTCOME']._serialized_end=1762
-  _globals['_OUTCOMESTATE']._serialized_start=1765
-  _globals['_OUTCOMESTATE']._serialized_end=1978
-  _globals['_WAIT']._serialized_start=1980
-  _globals['_WAIT']._serialized_end=2046
+  _globals['_FEATURE']._serialized_start=893
+  _globals['_FEATURE']._serialized_end=972
+  _globals['_CAPABILITY']._serialized_start=974
+  _globals['_CAPABILITY']._serialized_end=1072
+  _globals['_ABORTCAUSE']._serialized_start=1075
+  _globals['_ABORTCAUSE']._serialized_end=1348
+  _globals['_ABORTKIND']._serialized_start=1351
+  _globals['_ABORTKIND']._serialized_end=1695
+  _globals['_BRANCHOUTCOME']._serialized_start=1698
+  _globals['_BRANCHOUTCOME']._serialized_end=1954
+  _globals['_OUTCOMESTATE']._serialized_start=1957
+  _globals['_OUTCOMESTATE']._serialized_end=2170
+  _globals['_WAIT']._serialized_start=2172
+  _globals['_WAIT']._serialized_end=2238
   _globals['_TRANSACTIONID']._serialized_start=68
   _globals['_TRANSACTIONID']._serialized_end=117
   _globals['_BRANCH']._serialized_start=119
   _globals['_BRANCH']._serialized_end=191
   _globals['_EVIDENCE']._serialized_start=193
   _globals['_EVIDENCE']._serialized_end=238
-  _globals['_ABORTREASON']._serialized_start=240
-  _globals['_ABORTREASON']._serialized_end=348
-  _globals['_OUTCOME']._serialized_start=351
-  _globals['_OUTCOME']._serialized_end=543
-  _globals['_DETAILS']._serialized_start=546
-  _globals['_DETAILS']._serialized_end=685
-  _globals['_DETAILS_LABELSENTRY']._serialized_start=640
-  _globals['_DETAILS_LABELSENTRY']._serialized_end=685
-  _globals['_CALLERROR']._serialized_start=687
-  _globals['_CALLERROR']._serialized_end=814
+  _globals['_ABORTREASON']._serialized_start=241
+  _globals['_ABORTREASON']._serialized_end=425
+  _globals['_OUTCOME']._serialized_start=428
+  _globals['_OUTCOME']._serialized_end=620
+  _globals['_DETAILS']._serialized_start=623
+  _globals['_DETAILS']._serialized_end=762
+  _globals['_DETAILS_LABELSENTRY']._serialized_start=717
+  _globals['_DETAILS_LABELSENTRY']._serialized_end=762
+  _globals['_CALLERROR']._serialized_start=764
+  _globals['_CALLERROR']._serialized_end=891
 # @@protoc_insertion_point(module_scope)

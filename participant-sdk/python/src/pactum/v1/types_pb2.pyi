@@ -29,6 +29,10 @@ class AbortCause(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     ABORT_CAUSE_WITHDRAWN: _ClassVar[AbortCause]
     ABORT_CAUSE_LONE_COMMIT: _ClassVar[AbortCause]
     ABORT_CAUSE_SUSPECTED_LONE_COMMIT: _ClassVar[AbortCause]
+    ABORT_CAUSE_DEADLOCK: _ClassVar[AbortCause]
+    ABORT_CAUSE_DEADLOCK_WITH_ITSELF: _ClassVar[AbortCause]
+    ABORT_CAUSE_OUTAGE: _ClassVar[AbortCause]
+    ABORT_CAUSE_STATEMENT: _ClassVar[AbortCause]
 
 class AbortKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -81,6 +85,10 @@ ABORT_CAUSE_NONE: AbortCause
 ABORT_CAUSE_WITHDRAWN: AbortCause
 ABORT_CAUSE_LONE_COMMIT: AbortCause
 ABORT_CAUSE_SUSPECTED_LONE_COMMIT: AbortCause
+ABORT_CAUSE_DEADLOCK: AbortCause
+ABORT_CAUSE_DEADLOCK_WITH_ITSELF: AbortCause
+ABORT_CAUSE_OUTAGE: AbortCause
+ABORT_CAUSE_STATEMENT: AbortCause
 ABORT_KIND_UNSPECIFIED: AbortKind
 ABORT_KIND_REQUESTED: AbortKind
 ABORT_KIND_VOTED_NO: AbortKind
@@ -140,14 +148,20 @@ class Evidence(_message.Message):
     def __init__(self, execution: _Optional[str] = ..., anchor: _Optional[str] = ...) -> None: ...
 
 class AbortReason(_message.Message):
-    __slots__ = ("kind", "message", "exact_kind")
+    __slots__ = ("kind", "message", "exact_kind", "cause", "sqlstate", "constraint")
     KIND_FIELD_NUMBER: _ClassVar[int]
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
     EXACT_KIND_FIELD_NUMBER: _ClassVar[int]
+    CAUSE_FIELD_NUMBER: _ClassVar[int]
+    SQLSTATE_FIELD_NUMBER: _ClassVar[int]
+    CONSTRAINT_FIELD_NUMBER: _ClassVar[int]
     kind: AbortKind
     message: str
     exact_kind: AbortKind
-    def __init__(self, kind: _Optional[_Union[AbortKind, str]] = ..., message: _Optional[str] = ..., exact_kind: _Optional[_Union[AbortKind, str]] = ...) -> None: ...
+    cause: AbortCause
+    sqlstate: str
+    constraint: str
+    def __init__(self, kind: _Optional[_Union[AbortKind, str]] = ..., message: _Optional[str] = ..., exact_kind: _Optional[_Union[AbortKind, str]] = ..., cause: _Optional[_Union[AbortCause, str]] = ..., sqlstate: _Optional[str] = ..., constraint: _Optional[str] = ...) -> None: ...
 
 class Outcome(_message.Message):
     __slots__ = ("state", "reason", "read_only", "unfinished", "heuristic")

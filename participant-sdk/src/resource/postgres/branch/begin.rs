@@ -26,7 +26,7 @@ use super::then::Then;
 use crate::context::Context;
 use crate::resource::ages::Age;
 use crate::resource::database::Local;
-use crate::resource::errors::{BranchError, describe};
+use crate::resource::errors::{BranchError, local_failure};
 use crate::resource::limits::{bounded, limited};
 use crate::resource::options::{BeginOptions, Isolation};
 use crate::resource::pool::{self, Doubtful, InTransaction};
@@ -107,7 +107,7 @@ impl LocalTransaction {
             match pool::begin(&*inner.pool, &inner.ages, name, deadline, begin_on).await {
                 // An owned session (from the resource's own pool) that was used a moment ago is handed out untested,
                 // and may be dead. Retry once: after a failure, the pool tests the next session.
-                Err(BranchError::NotBegun { .. }) if may_repeat => may_repeat = false,
+                Err(BranchError::NotBegun(_)) if may_repeat => may_repeat = false,
                 begun => return begun,
             }
         }
@@ -442,7 +442,7 @@ pub(crate) async fn begin_on(
 
     let opening = Opening { name: &name, options, guard, is_owned, with_cursor, left };
     let sending = open(&inner.usual, &mut **beginning.session(), opening, before);
-    let message = match timeout(left.saturating_add(ABANDONED_GRACE.get()), sending).await {
+    let reason = match timeout(left.saturating_add(ABANDONED_GRACE.get()), sending).await {
         Ok(Ok(Opened { before, found_none_prepared })) => {
             let how = PlainRollback {
                 pool: inner.pool.clone(),
@@ -479,10 +479,10 @@ pub(crate) async fn begin_on(
                 _age: age,
             });
         }
-        Ok(Err(error)) => describe(&error).into(),
-        Err(_) => Arc::from("the database did not answer in time"),
+        Ok(Err(error)) => local_failure(&error),
+        Err(_) => AbortReason::new(AbortKind::LocalFailure, "the database did not answer in time"),
     };
-    Err(BranchError::NotBegun { message })
+    Err(BranchError::NotBegun(reason))
 }
 
 /// The result of sending the message that begins the local transaction, which [`Opening`] builds.
@@ -538,13 +538,13 @@ async fn ask_settings(
     left: Duration,
 ) -> Result<Before, BranchError> {
     let ask = async { Before::read(&one_row(session, &usual.question(), &[]).await?) };
-    let message = match timeout(left, ask).await {
+    let reason = match timeout(left, ask).await {
         Ok(Ok(before)) => {
             usual.seen(before);
             return Ok(before);
         }
-        Ok(Err(error)) => describe(&error).into(),
+        Ok(Err(error)) => local_failure(&error),
         Err(_) => return Err(BranchError::DeadlinePassed),
     };
-    Err(BranchError::NotBegun { message })
+    Err(BranchError::NotBegun(reason))
 }

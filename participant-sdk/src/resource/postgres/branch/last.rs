@@ -81,7 +81,7 @@ impl Room {
 
     /// The same, with a reason for which a closure runs again.
     pub(crate) fn excuse(&self, reason: AbortReason) -> AbortReason {
-        if self.lift_for(&reason) { AbortReason { kind: AbortKind::LockTimeout, ..reason } } else { reason }
+        if self.lift_for(&reason) { reason.with_kind(AbortKind::LockTimeout) } else { reason }
     }
 }
 

@@ -15,7 +15,7 @@ use sqlx::{ConnectOptions as _, PgPool, Row as _};
 use tokio::sync::OnceCell;
 use tokio::time::timeout_at;
 
-use crate::resource::errors::{BranchError, describe};
+use crate::resource::errors::{BranchError, local_failure};
 use crate::resource::pool;
 use crate::resource::postgres::driver::Pooled;
 use crate::resource::postgres::sessions::sql::{Sql, simple};
@@ -54,8 +54,7 @@ impl Hooked {
                 timeout_at(deadline.into(), self.0.get_or_try_init(|| pool_if_hooked(pool, connections_max)))
                     .await;
             let found = found.map_err(|_elapsed| BranchError::DeadlinePassed)?;
-            let found =
-                found.map_err(|error| BranchError::NoConnection { message: describe(&error).into() })?;
+            let found = found.map_err(|error| BranchError::NoConnection(local_failure(&error)))?;
             let Some(hooked) = found else { return Ok(None) };
             hooked.set_connect_options(connect_options(pool));
             Ok(Some(Box::new(pool::connection(hooked, deadline).await?) as Box<dyn Pooled>))

@@ -33,7 +33,7 @@ use crate::context::Context;
 use crate::error::Unreachable;
 use crate::resource::branch::Branch;
 use crate::resource::database::Database;
-use crate::resource::errors::{BranchError, describe};
+use crate::resource::errors::{BranchError, local_failure};
 use crate::resource::limits::limited;
 use crate::resource::options::BeginOptions;
 use crate::resource::pool;
@@ -118,7 +118,7 @@ impl<'a> Call<'a> {
 
     async fn unless_down(self, step: BoxFuture<'a, Found>) -> Found {
         let found = Database::availability(&**self.inner).unless_down(step).await;
-        found.map_err(|message| BranchError::NoConnection { message })?
+        found.map_err(|outage| BranchError::no_connection(&outage))?
     }
 
     async fn take_turn(self, tx: &Context) -> Result<(), KeyError> {
@@ -192,7 +192,7 @@ impl<'a> Call<'a> {
                 // The connection may have been dead, because not every pool tests idle connections. Close the idle ones
                 // and retry once.
                 Err(_) if is_first => self.inner.pool.drop_idle(),
-                Err(error) => return Err(BranchError::NotBegun { message: describe(&error).into() }),
+                Err(error) => return Err(BranchError::NotBegun(local_failure(&error))),
             }
             is_first = false;
         }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use pactum_core::commit_order::CommitOrder;
 use pactum_timers::sdk::ABANDONED_GRACE;
 
-use crate::resource::errors::{BranchError, describe};
+use crate::resource::errors::{BranchError, local_failure};
 use crate::resource::lent::{JoinError, Joining, SECOND_BRANCH};
 use crate::resource::limits::limited;
 use crate::resource::options::Isolation;
@@ -148,7 +148,7 @@ pub(super) async fn admit(
     joining: Joining,
 ) -> Result<Admitted, JoinError> {
     let phase_two = &inner.phase_two().connections;
-    let no_connection = |error: HookError| BranchError::NoConnection { message: error.to_string().into() };
+    let no_connection = |error: HookError| BranchError::NoConnection(error.reason());
     let owner = phase_two.role().await.map_err(no_connection)?;
     let gid = branch.name.id.gid;
     let sole_lock = (!gid.has_separate_branches()).then(|| format!("pactum-branch:{gid}:{}", inner.name));
@@ -187,8 +187,8 @@ pub(super) async fn admit(
         )));
     }
     let order = order.map(|order| order.parse()).transpose();
-    let commit_order = order
-        .map_err(|error| BranchError::NotBegun { message: format!("pactum.commit_order: {error}").into() })?;
+    let commit_order =
+        order.map_err(|error| BranchError::not_begun(&format!("pactum.commit_order: {error}")))?;
     Ok(Admitted { commit_order, ..admitted })
 }
 
@@ -196,9 +196,7 @@ pub(super) async fn in_time<T>(
     branch: &BranchContext,
     statements: impl Future<Output = Result<T, sqlx::Error>>,
 ) -> Result<T, BranchError> {
-    limited(time_max(branch), statements)
-        .await
-        .map_err(|error| BranchError::NotBegun { message: describe(&error).into() })
+    limited(time_max(branch), statements).await.map_err(|error| BranchError::NotBegun(local_failure(&error)))
 }
 
 /// How long a statement can take. It is cancelled at the deadline, so a longer silence means a dead connection.

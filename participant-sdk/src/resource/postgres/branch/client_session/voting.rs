@@ -157,7 +157,7 @@ pub(super) async fn vote(
             let reason = prepare::undo(inner, branch, &probe, &error).await;
             // Its client has not seen the connection fail, so the root's COMMIT must say that another run can help.
             let kind = if has_waited && is_lost(&error) { AbortKind::LockTimeout } else { reason.kind };
-            Err(AbortReason { kind, ..reason })
+            Err(reason.with_kind(kind))
         }
     }
 }
