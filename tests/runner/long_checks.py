@@ -13,6 +13,7 @@ FROM_SEED = f"{LARGE} PACTUM_SEED_BASE=$SEED"
 #: tests/run then keeps the servers' files in memory. Some disks need a minute to delete those of one job.
 RUN = "env -u TMPDIR tests/run"
 ALOUD = "-- --nocapture --test-threads 1"
+IGNORED = "-- --ignored --test-threads 1"
 RELEASE = "cargo build --locked --release && PACTUM=$(realpath ${CARGO_TARGET_DIR:-target}/release/pactum)"
 GAUNTLET = f"{LARGE} cargo run --locked --release -p pactum-tests --bin gauntlet --"
 
@@ -112,7 +113,7 @@ WHOLE = {
         f"{RELEASE} $(tests/python/environment)/python tests/peers/mysql",
     ),
     "shapes_speed": Layer("transactions that turn between their databases", "tests/checks/shapes_speed"),
-    "benches": Layer("short runs of the longer benches", f"{TEST} cli bench_ -- --ignored --test-threads 1"),
+    "benches": Layer("short runs of the longer benches", f"{TEST} cli bench_ {IGNORED} && {TEST} benches {IGNORED}"),
     "mysql": Layer("the tests of MariaDB on Oracle's MySQL", "tests/checks/mysql"),
     "server_versions": Layer("the oldest and newest PostgreSQL, MySQL and MariaDB", "tests/checks/server_versions"),
     "checkout": Layer("a clone with the line ends and links of Windows", "tests/checks/checkout"),

@@ -28,7 +28,7 @@ GROUPS = {
     "relay": ["relay/*", "cli/relay"],
     "python": ["system/python_sdk", "system/other_language", "cli/plain_http"],
     "conformance": ["*/conformance", "conformance/*"],
-    "bench": ["cli/bench_*", "bench/*"],
+    "bench": ["cli/bench_*", "bench/*", "benches/*"],
     "cli": ["cli/*", "demo/*", "documents/*", "terminal/*"],
     "ways": ["system/ways*", "system/serial"],
     "gauntlet": ["system/*gauntlet", "system/rolling_kill"],
@@ -43,7 +43,8 @@ SCENARIOS = [
     # The operators' procedures
     *(f"cli/runbooks.{name}" for name in ("backup", "restore", "move", "replacement", "snapshots", "tools")),
     *(f"cli/runbooks.{name}" for name in ("failover", "two_primaries", "outages", "order", "on_call")),
-    *(f"cli/{module}" for module in ("backup", "restore", "publications", "demo", "bench_floors", "bench_transfer")),
+    *(f"cli/{module}" for module in ("backup", "restore", "publications", "demo", "bench_transfer")),
+    "benches/floors",
     *(f"system/{module}" for module in ("conformance", "console", "resource_restore")),
     # A log on several servers. CI keeps a sample of its model, and system/log_majority.
     *("coordinator/decision_log_majority", "cli/log_servers"),
@@ -78,7 +79,7 @@ SPLIT = ["cli/runbooks"]
 
 #: The tests of two lanes. All others wait.
 COMPUTES = ["checks/*", "relay/unit", "simulation/full_stack"]
-LOADS = [*GROUPS["gauntlet"], "cli/bench_floors", "cli/bench_transfer", "system/serial"]
+LOADS = [*GROUPS["gauntlet"], "benches/floors", "cli/bench_transfer", "system/serial"]
 
 #: Variants of the gauntlet that only tests/full runs. Their small minimums in tests/gate.txt are for `NAME.short`.
 ONLY_IN_FULL = ["gateway_gauntlet", "last_branch_gauntlet", "majority_gauntlet"]

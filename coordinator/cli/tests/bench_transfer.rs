@@ -21,7 +21,7 @@ fn assert_trips(row: &Value, expected: f64) {
 }
 
 /// Each of the two branches needs one round trip for its work and the vote, and one for the commit. The decision needs at most
-/// one. The upper bound is the guard of `bench floors`.
+/// one. The upper bound is the guard of `pactum-benches floors`.
 #[track_caller]
 fn assert_trips_of_declared_work(row: &Value) {
     assert!(trips(row) > 3.8 && trips(row) <= 5.5, "{row}");

@@ -6,10 +6,6 @@ mod acts;
 mod agreement;
 mod backup;
 #[cfg(feature = "bench")]
-mod bench_faults;
-#[cfg(feature = "bench")]
-mod bench_floors;
-#[cfg(feature = "bench")]
 mod bench_transfer;
 mod branch;
 mod certificates;

@@ -16,6 +16,7 @@
 pub mod mysql;
 pub mod postgres;
 pub mod proxy;
+pub mod ran;
 mod shop;
 mod sql;
 pub mod wait;

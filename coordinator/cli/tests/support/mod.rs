@@ -4,7 +4,6 @@
 
 mod files;
 pub(crate) mod page;
-mod ran;
 mod running;
 pub(crate) mod samples;
 pub(crate) mod scripted;
@@ -15,6 +14,7 @@ pub(crate) mod terminal;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+pub(crate) use pactum_test_kit::ran::{Ran, Run, children, column, find};
 pub(crate) use pactum_test_kit::wait::{SOON, blocking as until};
 use pactum_timers::{NEVER, Timer, majority};
 use serde_json::Value;
@@ -22,8 +22,7 @@ use serde_json::Value;
 pub(crate) use self::files::{
     Folder, PYTHON_PROGRAMS, chmod, in_repository, path_with, programs, python, read,
 };
-pub(crate) use self::ran::{Ran, Run};
-pub(crate) use self::running::{Running, children, end, first_line, get, send, wait};
+pub(crate) use self::running::{Running, end, first_line, get, send, wait};
 pub(crate) use self::site::{Site, password, psql, server_with};
 
 /// With these, a log on several servers leaves none out for being slow. One that is down refuses at once.
@@ -126,19 +125,6 @@ pub(crate) fn document(args: &[&str]) -> Value {
 #[track_caller]
 pub(crate) fn document_at(server: &str, args: &[&str]) -> Value {
     ask_at(server, &[args, &["-o", "json"]].concat()).exits(0).json()
-}
-
-/// The first object of a JSON array whose field has this value.
-#[track_caller]
-pub(crate) fn find<'a>(array: &'a Value, field: &str, value: &str) -> &'a Value {
-    let found = array.as_array().unwrap().iter().find(|object| object[field] == value);
-    found.unwrap_or_else(|| panic!("no {field} is {value}: {array:#}"))
-}
-
-/// The values of one field in all objects of a JSON array.
-#[track_caller]
-pub(crate) fn column<'a>(array: &'a Value, field: &str) -> Vec<&'a Value> {
-    array.as_array().unwrap().iter().map(|object| &object[field]).collect()
 }
 
 /// What a message asks to run: the indented lines under the line that has these words.

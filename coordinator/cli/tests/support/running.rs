@@ -144,14 +144,3 @@ pub(crate) fn end(child: &mut Child, signal: Signal) -> ExitStatus {
     send(child, signal);
     wait(child)
 }
-
-/// Returns the ids of a process's children. It reads `/proc`, so it works only on Linux.
-pub(crate) fn children(parent: &Child) -> Vec<u32> {
-    let processes = std::fs::read_dir("/proc").unwrap().filter_map(|entry| {
-        let pid: u32 = entry.ok()?.file_name().to_str()?.parse().ok()?;
-        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-        let its_parent: u32 = stat.rsplit_once(')')?.1.split_whitespace().nth(1)?.parse().ok()?;
-        (its_parent == parent.id()).then_some(pid)
-    });
-    processes.collect()
-}

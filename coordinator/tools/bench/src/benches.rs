@@ -1,11 +1,4 @@
-//! One module for each subcommand. `floors` runs and judges most of the others.
+//! One module for each subcommand.
 
-pub(crate) mod blip;
-pub(crate) mod commit;
-pub(crate) mod contention;
-pub(crate) mod floors;
-pub(crate) mod neighbour;
-pub(crate) mod open;
-pub(crate) mod overload;
-pub(crate) mod recover;
-pub(crate) mod transfer;
+pub mod commit;
+pub mod transfer;

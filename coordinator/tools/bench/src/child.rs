@@ -9,8 +9,7 @@ use pactum_terminal::{Context as _, Exit, Failure};
 
 use crate::harness::delay;
 use crate::harness::wire::{CoordinatorOrders, Orders, Report};
-use crate::load::{flood, opener, phased};
-use crate::participant::{bank, keeper};
+use crate::participant::bank;
 use crate::{load, participant};
 
 /// A child that has not stopped by then ends at once, even if its parent is gone.
@@ -26,12 +25,8 @@ pub(super) async fn run() -> Result<Exit, Failure> {
         Orders::Coordinator(orders) => coordinator(orders, &mut parent).await,
         Orders::Idle(orders) => participant::idle(orders, &mut parent).await,
         Orders::Bank(orders) => bank::run(orders, &mut parent).await,
-        Orders::Keeper(orders) => keeper::run(orders, &mut parent).await,
         Orders::Delay(orders) => delay::run(orders, &mut parent).await,
         Orders::Load => load::run(&mut parent).await,
-        Orders::Phased(orders) => phased::run(orders, &mut parent).await,
-        Orders::Opener(orders) => opener::run(orders, &mut parent).await,
-        Orders::Flood(orders) => flood::run(orders, &mut parent).await,
     };
     if let Err(failure) = &result {
         report(&Report::Failed { error: failure.to_string() });

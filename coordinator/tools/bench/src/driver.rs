@@ -9,7 +9,7 @@ use serde::Serialize;
 
 /// The order of the cases within a round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Order {
+pub enum Order {
     /// Every round begins with the first case.
     Fixed,
     /// Every second round runs backwards, so that a machine that gets slower or faster affects all cases alike.
@@ -18,7 +18,7 @@ pub(crate) enum Order {
 
 /// The indexes of the cases, in the order in which they are measured. The start of each round is announced on `output`,
 /// after the text `prefix`.
-pub(crate) fn turns(
+pub fn turns(
     rounds: u32,
     cases: usize,
     order: Order,
@@ -35,7 +35,7 @@ pub(crate) fn turns(
 }
 
 /// The result of a benchmark. Its JSON output comes from its `Serialize` implementation.
-pub(crate) trait Figures: Serialize + Sized {
+pub trait Figures: Serialize + Sized {
     /// The figures as text for people.
     fn text(&self) -> String;
 
@@ -54,7 +54,7 @@ pub(crate) trait Figures: Serialize + Sized {
 }
 
 /// Renders rows as a table. Each cell is a pair of its column's heading and its text.
-pub(crate) fn table<const N: usize>(rows: impl Iterator<Item = [(&'static str, String); N]>) -> String {
+pub fn table<const N: usize>(rows: impl Iterator<Item = [(&'static str, String); N]>) -> String {
     let mut rendered = None;
     for row in rows {
         let table = rendered.get_or_insert_with(|| table::table(row.each_ref().map(|(heading, _)| *heading)));
@@ -64,7 +64,7 @@ pub(crate) fn table<const N: usize>(rows: impl Iterator<Item = [(&'static str, S
 }
 
 /// A figure with this many decimal places, or `-` if it was not measured.
-pub(crate) fn decimal(figure: impl Into<Option<f64>>, places: usize) -> String {
+pub fn decimal(figure: impl Into<Option<f64>>, places: usize) -> String {
     figure.into().map_or_else(|| "-".to_owned(), |figure| format!("{figure:.places$}"))
 }
 

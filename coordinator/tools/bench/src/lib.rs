@@ -8,22 +8,30 @@
 //! * `harness` starts a coordinator and children, and finds out what they cost.
 //! * A `child` is a `load` or a `participant`.
 //! * `report` has the figures.
+//!
+//! The hidden modules are public only for the measurements in `tests/benches`.
 
 #![allow(clippy::cast_precision_loss, reason = "all that is counted here is far below 2^52")]
+#![allow(missing_debug_implementations, reason = "only the measurements use the hidden modules")]
 
-mod benches;
+#[doc(hidden)]
+pub mod benches;
 mod child;
-mod driver;
-mod harness;
-mod load;
-mod options;
-mod participant;
-mod report;
+#[doc(hidden)]
+pub mod driver;
+#[doc(hidden)]
+pub mod harness;
+#[doc(hidden)]
+pub mod load;
+#[doc(hidden)]
+pub mod options;
+#[doc(hidden)]
+pub mod participant;
+#[doc(hidden)]
+pub mod report;
 
 use futures::future::BoxFuture;
 use pactum_terminal::{Exit, Failure, Output};
-
-use driver::Figures as _;
 
 pub use options::Bench;
 
@@ -51,17 +59,6 @@ fn measure(bench: Bench, output: &Output) -> BoxFuture<'_, Result<Exit, Failure>
         match bench {
             Bench::Commit(options) => benches::commit::run(&options, output).await,
             Bench::Transfer(options) => benches::transfer::run(&options, output).await,
-            Bench::Open(options) => benches::open::measure_all(&options, output).await?.show(output),
-            Bench::Overload(options) if options.neighbour => {
-                benches::neighbour::measure_all(&options, output).await?.show(output)
-            }
-            Bench::Overload(options) => benches::overload::measure_all(&options, output).await?.show(output),
-            Bench::Contention(options) => {
-                benches::contention::measure_all(&options, output).await?.show(output)
-            }
-            Bench::Blip(options) => benches::blip::measure_all(&options, output).await?.show(output),
-            Bench::Recover(options) => benches::recover::measure_all(&options, output).await?.show(output),
-            Bench::Floors(options) => benches::floors::run(&options, output).await,
         }
     })
 }

@@ -1,16 +1,12 @@
 //! A child process that generates load on command.
 
-pub(crate) mod flood;
 pub(crate) mod hand_written;
 pub(crate) mod nested;
 pub(crate) mod one_branch;
 pub(crate) mod one_process;
-pub(crate) mod opener;
-pub(crate) mod phased;
-pub(crate) mod pipeline;
 pub(crate) mod rows;
 mod script;
-pub(crate) mod submit;
+pub mod submit;
 pub(crate) mod worker;
 
 use pactum_process::{Parent, report};

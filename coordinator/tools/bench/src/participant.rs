@@ -1,7 +1,6 @@
 //! A participant without a database, and what all participants have in common.
 
-pub(crate) mod bank;
-pub(crate) mod keeper;
+pub mod bank;
 
 use pactum::resource::{
     BranchContext, BranchOutcome, Evidence, HookError, Operation, Prepared, PreparedBranch, Registration,
@@ -20,7 +19,7 @@ pub(super) async fn idle(orders: IdleOrders, parent: &mut Parent) -> Result<(), 
 }
 
 /// Attaches a participant with this resource, reports that it is ready, and serves until its parent ends.
-pub(super) async fn participate(
+pub async fn participate(
     identity: Option<Identity>,
     resource: impl Resource,
     coordinator: String,
@@ -40,14 +39,14 @@ pub(super) async fn participate(
 }
 
 /// The error if the participant does not start.
-pub(super) const NOT_STARTED: &str = "the participant could not be started";
+pub const NOT_STARTED: &str = "the participant could not be started";
 
 /// This operation votes no.
-pub(super) const REFUSE: &str = "refuse";
+pub const REFUSE: &str = "refuse";
 /// This operation only reads.
-pub(super) const READ: &str = "read";
+pub const READ: &str = "read";
 /// This operation votes yes and does nothing.
-pub(super) const NOTHING: &str = "nothing";
+pub const NOTHING: &str = "nothing";
 
 /// A resource without a database, so that only Pactum is measured.
 struct Idle {

@@ -1,9 +1,9 @@
 //! The figures of a report. Their names are those of its JSON.
 
 pub(crate) mod chart;
-pub(crate) mod conflicts;
-pub(crate) mod latencies;
-pub(crate) mod sample;
+pub mod conflicts;
+pub mod latencies;
+pub mod sample;
 mod text;
 
 use std::collections::BTreeMap;
@@ -19,20 +19,20 @@ use crate::harness::wire::RoundTrip;
 
 /// The first fields of every report.
 #[derive(Clone, Debug, Default, Serialize)]
-pub(super) struct Head {
-    pub(super) bench: &'static str,
-    pub(super) machine: String,
-    pub(super) version: &'static str,
-    pub(super) log: String,
+pub struct Head {
+    pub bench: &'static str,
+    pub machine: String,
+    pub version: &'static str,
+    pub log: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) log_delay_ms: Option<f64>,
+    pub log_delay_ms: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) rounds: Option<u32>,
+    pub rounds: Option<u32>,
 }
 
 impl Head {
     /// For a measurement on this machine.
-    pub(super) fn new(
+    pub fn new(
         bench: &'static str,
         log: LogKind,
         delay: Option<Duration>,
@@ -51,79 +51,79 @@ impl Head {
 
 /// The report of a command that measures transactions.
 #[derive(Clone, Debug, Default, Serialize)]
-pub(super) struct Report {
+pub struct Report {
     #[serde(flatten)]
-    pub(super) head: Head,
+    pub head: Head,
     /// The accounts of each bank, if they are hot rows.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) accounts: Option<u32>,
+    pub accounts: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) round_trip: Option<RoundTrip>,
+    pub round_trip: Option<RoundTrip>,
     /// Transactions.
-    pub(super) runs: Vec<Row>,
+    pub runs: Vec<Row>,
     /// Runs for comparison.
-    pub(super) beside: Vec<Row>,
+    pub beside: Vec<Row>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) ceiling_rows_per_second: Option<f64>,
+    pub ceiling_rows_per_second: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) ratio_to_ceiling: Option<f64>,
+    pub ratio_to_ceiling: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) ratio_to_one_server: Option<f64>,
+    pub ratio_to_one_server: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) ratio_to_safe: Option<f64>,
+    pub ratio_to_safe: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) ratio_one_process_to_safe: Option<f64>,
+    pub ratio_one_process_to_safe: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) ratio_to_unsafe: Option<f64>,
+    pub ratio_to_unsafe: Option<f64>,
 }
 
 /// Figures of one kind of run: medians over the rounds.
 #[derive(Clone, Debug, Default, Serialize)]
-pub(super) struct Row {
-    pub(super) kind: &'static str,
-    pub(super) participants: u16,
-    pub(super) in_flight: u32,
+pub struct Row {
+    pub kind: &'static str,
+    pub participants: u16,
+    pub in_flight: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) rows_per_statement: Option<usize>,
-    pub(super) tx_per_second: f64,
-    pub(super) tx_per_second_range: [f64; 2],
-    pub(super) p50_ms: f64,
-    pub(super) p50_ms_range: [f64; 2],
-    pub(super) p99_ms: f64,
-    pub(super) p99_ms_range: [f64; 2],
+    pub rows_per_statement: Option<usize>,
+    pub tx_per_second: f64,
+    pub tx_per_second_range: [f64; 2],
+    pub p50_ms: f64,
+    pub p50_ms_range: [f64; 2],
+    pub p99_ms: f64,
+    pub p99_ms_range: [f64; 2],
     #[serde(rename = "p99_9_ms")]
-    pub(super) p999_ms: f64,
-    pub(super) log_syncs_per_tx: Option<f64>,
+    pub p999_ms: f64,
+    pub log_syncs_per_tx: Option<f64>,
     /// How often statements were sent to PostgreSQL and their answer awaited, for the log and the participants'
     /// databases together. This and the next fields come from a separate run through forwarders. Null if nothing was
     /// counted.
-    pub(super) sql_round_trips_per_tx: Option<f64>,
+    pub sql_round_trips_per_tx: Option<f64>,
     /// Bytes to and from PostgreSQL.
-    pub(super) sql_bytes_per_tx: Option<f64>,
+    pub sql_bytes_per_tx: Option<f64>,
     /// gRPC messages to and from the coordinator. A message of a stream holds all requests or answers that were waiting
     /// when it was sent. So with many transactions in flight there is far less than one message for each.
-    pub(super) messages_per_tx: Option<f64>,
+    pub messages_per_tx: Option<f64>,
     /// Bytes to and from the coordinator, including the overhead of HTTP/2.
-    pub(super) bytes_per_tx: Option<f64>,
+    pub bytes_per_tx: Option<f64>,
     /// Seconds of processor time for 1 000 transactions, by process.
-    pub(super) cpu_seconds_per_1000_tx: BTreeMap<String, f64>,
-    pub(super) peak_memory_mib: BTreeMap<String, f64>,
+    pub cpu_seconds_per_1000_tx: BTreeMap<String, f64>,
+    pub peak_memory_mib: BTreeMap<String, f64>,
     /// Resident memory at equal steps of the measured time, by process.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(super) resident_mib: BTreeMap<String, Vec<f64>>,
+    pub resident_mib: BTreeMap<String, Vec<f64>>,
     #[serde(flatten)]
-    pub(super) compared: Option<Ratio>,
+    pub compared: Option<Ratio>,
     /// On hot rows: of all rounds together.
     #[serde(flatten)]
-    pub(super) conflicts: Option<Conflicts>,
-    pub(super) errors: u64,
+    pub conflicts: Option<Conflicts>,
+    pub errors: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) first_error: Option<String>,
+    pub first_error: Option<String>,
 }
 
 /// The rate of a row, relative to that of another kind in the same round.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Ratio {
+pub struct Ratio {
     #[serde(rename = "compared_with")]
     kind: &'static str,
     #[serde(rename = "ratio")]
@@ -133,19 +133,19 @@ pub(super) struct Ratio {
 }
 
 impl Report {
-    pub(super) fn new(bench: &'static str, log: LogKind, delay: Option<Duration>, rounds: u32) -> Self {
+    pub fn new(bench: &'static str, log: LogKind, delay: Option<Duration>, rounds: u32) -> Self {
         Self { head: Head::new(bench, log, delay, rounds), ..Self::default() }
     }
 
     /// The runs of transactions, and then those for comparison.
-    pub(super) fn rows(&self) -> impl Iterator<Item = &Row> {
+    pub fn rows(&self) -> impl Iterator<Item = &Row> {
         self.runs.iter().chain(&self.beside)
     }
 }
 
 impl Row {
     /// Combines the samples of one kind.
-    pub(super) fn new(kind: &'static str, participants: u16, in_flight: u32, samples: &[Sample]) -> Self {
+    pub fn new(kind: &'static str, participants: u16, in_flight: u32, samples: &[Sample]) -> Self {
         let of = |figure: fn(&Sample) -> f64| Spread::of(samples.iter().map(figure));
         let rate = of(Sample::rate);
         let (p50, p99) = (of(|sample| sample.measured.p50_ms), of(|sample| sample.measured.p99_ms));
@@ -186,14 +186,14 @@ impl Row {
     }
 
     /// Adds the ratio to another kind, if that was measured.
-    pub(super) fn compared(mut self, kind: &'static str, ratio: Spread) -> Self {
+    pub fn compared(mut self, kind: &'static str, ratio: Spread) -> Self {
         let range = [round(ratio.min), round(ratio.max)];
         self.compared = (!ratio.median.is_nan()).then(|| Ratio { kind, median: round(ratio.median), range });
         self
     }
 
     /// Adds the conflicts of all these samples.
-    pub(super) fn with_conflicts(mut self, samples: &[Sample]) -> Self {
+    pub fn with_conflicts(mut self, samples: &[Sample]) -> Self {
         for sample in samples {
             self.conflicts.get_or_insert_default().add(sample.measured.conflicts.clone());
         }
@@ -201,7 +201,7 @@ impl Row {
     }
 
     /// Adds the traffic of a run that was counted. Errors of that run count like all others.
-    pub(super) fn counted(mut self, sample: Option<&Sample>) -> Self {
+    pub fn counted(mut self, sample: Option<&Sample>) -> Self {
         let Some(sample) = sample else { return self };
         self.errors += sample.measured.errors;
         self.first_error = self.first_error.or_else(|| sample.measured.first_error.clone());

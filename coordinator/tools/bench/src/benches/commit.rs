@@ -18,7 +18,7 @@ use crate::report::sample::{Sample, Spread, ratios};
 use crate::report::{Report, Row};
 
 /// The run that the required values refer to.
-pub(crate) const REFERENCE: (u16, u32) = (2, 2048);
+pub const REFERENCE: (u16, u32) = (2, 2048);
 /// Calls in flight when unary calls are compared.
 const UNARY_IN_FLIGHT: u32 = 256;
 const ROUNDS: u32 = 3;
@@ -28,11 +28,11 @@ const BATCHES: [usize; 6] = [128, 256, 512, 1024, 2048, 4096];
 const CONNECTIONS: [usize; 3] = [1, 2, 4];
 
 /// One row at a time.
-pub(crate) const SINGLE_ROW: Kind = Kind::Rows { batch: 1, connections: 1 };
+pub const SINGLE_ROW: Kind = Kind::Rows { batch: 1, connections: 1 };
 
 /// What is measured in each round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub enum Kind {
     /// Transactions with the SDK.
     Submit { participants: u16, in_flight: u32 },
     /// Transactions with unary calls.
@@ -46,7 +46,7 @@ pub(crate) enum Kind {
 }
 
 /// Runs the command.
-pub(crate) async fn run(options: &Commit, output: &Output) -> Result<Exit, Failure> {
+pub async fn run(options: &Commit, output: &Output) -> Result<Exit, Failure> {
     chart::check(&options.common)?;
     let report = measure_all(options, output).await?;
     // Printed first, so that an error of the chart does not lose the result of minutes.
@@ -56,7 +56,7 @@ pub(crate) async fn run(options: &Commit, output: &Output) -> Result<Exit, Failu
 }
 
 /// Measures everything, and returns the report.
-pub(crate) async fn measure_all(options: &Commit, output: &Output) -> Result<Report, Failure> {
+pub async fn measure_all(options: &Commit, output: &Output) -> Result<Report, Failure> {
     let mut sizes = Vec::new();
     for &participants in &options.participants {
         sizes.extend(options.in_flight.iter().map(|&in_flight| (participants, in_flight)));
@@ -68,7 +68,7 @@ pub(crate) async fn measure_all(options: &Commit, output: &Output) -> Result<Rep
 }
 
 /// The samples, and the processes that took them.
-pub(crate) struct Taken {
+pub struct Taken {
     bench: Bench,
     log: LogKind,
     delay: Option<Duration>,
@@ -81,7 +81,7 @@ pub(crate) struct Taken {
 }
 
 /// Measures transactions of these sizes (participants, and transactions in flight), and the runs for comparison.
-pub(crate) async fn measure_sizes(
+pub async fn measure_sizes(
     log: LogKind,
     options: &Common,
     sizes: &[(u16, u32)],
@@ -118,13 +118,13 @@ pub(crate) async fn measure_sizes(
 
 impl Taken {
     /// The samples of a kind, one per round. Empty if it was not measured.
-    pub(crate) fn of(&self, kind: Kind) -> &[Sample] {
+    pub fn of(&self, kind: Kind) -> &[Sample] {
         let mut both = self.kinds.iter().zip(&self.samples);
         both.find(|(one, _)| **one == kind).map_or(&[], |(_, samples)| samples)
     }
 
     /// The samples of the best rate at which rows are written.
-    pub(crate) fn ceiling(&self) -> &[Sample] {
+    pub fn ceiling(&self) -> &[Sample] {
         let best = self.kinds.iter().find(|kind| matches!(kind, Kind::Rows { .. }) && **kind != SINGLE_ROW);
         best.map_or(&[], |kind| self.of(*kind))
     }
@@ -140,7 +140,7 @@ impl Taken {
     }
 
     /// Ends the processes, and returns the report.
-    pub(crate) async fn end(self) -> Result<Report, Failure> {
+    pub async fn end(self) -> Result<Report, Failure> {
         let report = put_together(&self);
         let Bench { place, one, load, .. } = self.bench;
         load.stop().await?;

@@ -19,8 +19,8 @@ mod stand;
 
 use pactum_terminal::{Exit, Failure, Output};
 
-pub(crate) use self::kind::Kind;
-pub(crate) use self::plan::{Case, Plan};
+pub use self::kind::Kind;
+pub use self::plan::{Case, Plan};
 use self::stand::Stand;
 use crate::driver::{Figures as _, Order, turns};
 use crate::harness::proxy::Wires;
@@ -33,7 +33,7 @@ use crate::report::{Report, Row};
 const REFERENCE: u32 = 64;
 
 /// Runs the command.
-pub(crate) async fn run(options: &Transfer, output: &Output) -> Result<Exit, Failure> {
+pub async fn run(options: &Transfer, output: &Output) -> Result<Exit, Failure> {
     let plan = Plan::of(options)?;
     chart::check(&options.common)?;
     let Compared { report, .. } = measure_all(&plan, output).await?;
@@ -45,8 +45,8 @@ pub(crate) async fn run(options: &Transfer, output: &Output) -> Result<Exit, Fai
 
 /// The report, and the samples that it is made of.
 #[derive(Debug)]
-pub(crate) struct Compared {
-    pub(crate) report: Report,
+pub struct Compared {
+    pub report: Report,
     all: Vec<Taken>,
 }
 
@@ -61,7 +61,7 @@ struct Taken {
 
 impl Compared {
     /// The ratio of a figure of one kind to that of another, with this many in flight. NaN if that was not measured.
-    pub(crate) fn ratio(&self, in_flight: u32, kinds: [Kind; 2], figure: fn(&Sample) -> f64) -> Spread {
+    pub fn ratio(&self, in_flight: u32, kinds: [Kind; 2], figure: fn(&Sample) -> f64) -> Spread {
         let [own, other] = kinds.map(|kind| {
             let taken =
                 self.all.iter().find(|Taken { case, .. }| (case.in_flight, case.kind) == (in_flight, kind));
@@ -71,7 +71,7 @@ impl Compared {
     }
 
     /// A row in which Pactum makes the transfers.
-    pub(crate) fn row(&self, in_flight: u32, kind: Kind) -> Option<&Row> {
+    pub fn row(&self, in_flight: u32, kind: Kind) -> Option<&Row> {
         self.report.runs.iter().find(|row| row.in_flight == in_flight && row.kind == kind.name())
     }
 
@@ -101,7 +101,7 @@ impl Compared {
 }
 
 /// Measures everything, and returns the report. The money is counted after each measurement.
-pub(crate) async fn measure_all(plan: &Plan, output: &Output) -> Result<Compared, Failure> {
+pub async fn measure_all(plan: &Plan, output: &Output) -> Result<Compared, Failure> {
     let Plan { rounds, time, .. } = *plan;
     let mut stand = Stand::open(plan).await?;
     let mut all: Vec<Taken> =

@@ -14,13 +14,13 @@ const NOT_MADE: &str = "the certificates cannot be made";
 
 /// Who a child is, and where its certificate lies.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Identity {
+pub struct Identity {
     directory: PathBuf,
     name: String,
 }
 
 impl Identity {
-    pub(crate) fn new(directory: &Path, name: &str) -> Self {
+    pub fn new(directory: &Path, name: &str) -> Self {
         Self { directory: directory.to_owned(), name: name.to_owned() }
     }
 
@@ -29,7 +29,7 @@ impl Identity {
     }
 
     /// The settings of a coordinator with this identity.
-    pub(crate) fn serving(&self, config: Config) -> Config {
+    pub fn serving(&self, config: Config) -> Config {
         Config {
             tls: Some(config::Tls {
                 certificate: self.file("server.pem"),
@@ -42,13 +42,13 @@ impl Identity {
     }
 
     /// How the SDK connects.
-    pub(crate) fn tls(&self) -> Tls {
+    pub fn tls(&self) -> Tls {
         let (certificate, key) = (format!("{}.pem", self.name), format!("{}.key", self.name));
         Tls::file(self.file("ca.pem")).identity_files(self.file(&certificate), self.file(&key))
     }
 
     /// The same without the SDK.
-    pub(crate) fn client_tls(&self) -> Result<ClientTlsConfig, Failure> {
+    pub fn client_tls(&self) -> Result<ClientTlsConfig, Failure> {
         let read = |name: String| std::fs::read(self.file(&name)).context(NOT_MADE);
         let own = Own::from_pem(read(format!("{}.pem", self.name))?, read(format!("{}.key", self.name))?);
         Ok(ClientTlsConfig::new().ca_certificate(Certificate::from_pem(read("ca.pem".into())?)).identity(own))
@@ -57,7 +57,7 @@ impl Identity {
 
 /// Makes a certificate for a coordinator, and one for each name with these options of `pactum ca client`. They are
 /// removed when this is dropped.
-pub(crate) fn create(clients: &[(&str, &[&str])]) -> Result<TempDir, Failure> {
+pub fn create(clients: &[(&str, &[&str])]) -> Result<TempDir, Failure> {
     let directory = tempfile::tempdir().context(NOT_MADE)?;
     let ca = |arguments: &[&str]| {
         let mut command = std::process::Command::new(std::env::current_exe().context(NOT_MADE)?);

@@ -24,7 +24,7 @@ const GONE_WITHIN: Duration = Duration::from_secs(20);
 
 /// The log. Dropping it removes everything.
 #[derive(Debug)]
-pub(crate) enum Place {
+pub enum Place {
     /// Servers that have only the log: one, or several of which a majority is enough.
     Postgres(Vec<PostgresServer>),
     /// A directory for the SQLite file.
@@ -35,7 +35,7 @@ pub(crate) enum Place {
 
 impl Place {
     /// Creates a log. With a delay, each forced write of a PostgreSQL log takes that much longer.
-    pub(crate) async fn make(kind: LogKind, delay: Option<Duration>) -> Result<Self, Failure> {
+    pub async fn make(kind: LogKind, delay: Option<Duration>) -> Result<Self, Failure> {
         match kind {
             LogKind::Postgres => Ok(Self::Postgres(vec![start_server(settings(delay)).await?])),
             LogKind::ThreePostgres => {
@@ -57,7 +57,7 @@ impl Place {
     }
 
     /// The URL of the log.
-    pub(crate) fn url(&self) -> String {
+    pub fn url(&self) -> String {
         match self {
             Self::Postgres(servers) => {
                 servers.iter().map(PostgresServer::superuser_url).collect::<Vec<_>>().join(" ")
@@ -68,12 +68,12 @@ impl Place {
     }
 
     /// The processes whose children serve the log.
-    pub(crate) fn pids(&self) -> Vec<u32> {
+    pub fn pids(&self) -> Vec<u32> {
         self.servers().iter().filter_map(PostgresServer::pid).collect()
     }
 
     /// Deletes all decisions, so that each run starts with an empty log. The log must not be in use.
-    pub(crate) async fn empty(&self) -> Result<(), Failure> {
+    pub async fn empty(&self) -> Result<(), Failure> {
         match self {
             Self::Postgres(servers) => {
                 for url in servers.iter().map(PostgresServer::superuser_url) {
@@ -95,7 +95,7 @@ impl Place {
 
     /// How often the servers have forced their write-ahead logs since they started. The number is exact: sessions report
     /// when they end, and this waits until all others have ended. `None` without a server.
-    pub(crate) async fn forces(&self) -> Result<Option<i64>, Failure> {
+    pub async fn forces(&self) -> Result<Option<i64>, Failure> {
         let Self::Postgres(servers) = self else { return Ok(None) };
         let mut all = 0;
         for server in servers {
@@ -105,13 +105,13 @@ impl Place {
     }
 
     /// The result of a counting query on a PostgreSQL log. 0 for other logs.
-    pub(crate) async fn count(&self, query: &'static str) -> Result<u64, Failure> {
+    pub async fn count(&self, query: &'static str) -> Result<u64, Failure> {
         let [server, ..] = self.servers() else { return Ok(0) };
         ask::<i64>(&server.superuser_url(), query).await.map(i64::unsigned_abs)
     }
 
     /// The columns `branches` and `details` of any commit in the log.
-    pub(crate) async fn sample(&self) -> Result<Option<(String, String)>, Failure> {
+    pub async fn sample(&self) -> Result<Option<(String, String)>, Failure> {
         let [server, ..] = self.servers() else { return Ok(None) };
         let mut connection = connect(&server.superuser_url()).await?;
         let query = sqlx::query_as("SELECT branches, details FROM pactum.decisions WHERE number > 0 LIMIT 1");
@@ -122,13 +122,13 @@ impl Place {
 }
 
 /// Drops something that owns temporary servers or files. Stopping a server blocks, so this uses another thread.
-pub(crate) async fn remove(servers: impl Send + 'static) {
+pub async fn remove(servers: impl Send + 'static) {
     // If a server does not stop, its watchdog stops it.
     drop(tokio::task::spawn_blocking(move || drop(servers)).await);
 }
 
 /// Deletes the decisions of the log in this database, if there is one.
-pub(crate) async fn forget(url: &str) -> Result<(), Failure> {
+pub async fn forget(url: &str) -> Result<(), Failure> {
     if ask(url, "SELECT to_regclass('pactum.decisions') IS NOT NULL").await? {
         execute(url, "TRUNCATE pactum.decisions, pactum.stragglers, pactum.undecided").await?;
     }
@@ -166,7 +166,7 @@ async fn forces(server: &PostgresServer) -> Result<i64, Failure> {
 }
 
 /// Starts a temporary server.
-pub(crate) async fn start_server(settings: Vec<(&'static str, String)>) -> Result<PostgresServer, Failure> {
+pub async fn start_server(settings: Vec<(&'static str, String)>) -> Result<PostgresServer, Failure> {
     let started = tokio::task::spawn_blocking(move || {
         let settings: Vec<_> = settings.iter().map(|(name, value)| (*name, value.as_str())).collect();
         PostgresServer::start_with(&settings)
@@ -178,7 +178,7 @@ pub(crate) async fn start_server(settings: Vec<(&'static str, String)>) -> Resul
 
 /// Settings of all servers here. There is room for everything that a run writes, so that no checkpoint starts during
 /// it.
-pub(crate) fn settings(delay: Option<Duration>) -> Vec<(&'static str, String)> {
+pub fn settings(delay: Option<Duration>) -> Vec<(&'static str, String)> {
     let mut settings = vec![
         ("max_wal_size", "8GB".to_owned()),
         ("checkpoint_timeout", "30min".to_owned()),
@@ -194,13 +194,13 @@ pub(crate) fn settings(delay: Option<Duration>) -> Vec<(&'static str, String)> {
 }
 
 /// A connection for queries.
-pub(crate) async fn connect(url: &str) -> Result<PgConnection, Failure> {
+pub async fn connect(url: &str) -> Result<PgConnection, Failure> {
     let options = PgConnectOptions::from_str(url).context(NO_ANSWER)?;
     options.connect().await.context(NO_ANSWER)
 }
 
 /// The result of a query, over a new connection.
-pub(crate) async fn ask<T>(url: &str, query: &'static str) -> Result<T, Failure>
+pub async fn ask<T>(url: &str, query: &'static str) -> Result<T, Failure>
 where
     T: for<'r> sqlx::Decode<'r, Postgres> + sqlx::Type<Postgres> + Send + Unpin,
 {
@@ -211,7 +211,7 @@ where
 }
 
 /// Executes statements, over a new connection.
-pub(crate) async fn execute(url: &str, statements: &'static str) -> Result<(), Failure> {
+pub async fn execute(url: &str, statements: &'static str) -> Result<(), Failure> {
     let mut connection = connect(url).await?;
     sqlx::raw_sql(statements).execute(&mut connection).await.context(NO_ANSWER)?;
     connection.close().await.context(NO_ANSWER)

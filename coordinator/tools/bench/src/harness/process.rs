@@ -7,18 +7,19 @@ use std::time::Duration;
 use pactum_process::{Child, Signal};
 use pactum_terminal::{Context as _, Failure};
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 
-use super::wire::{Amount, CoordinatorOrders, Flood, FloodMeasured, Orders, Report, warm_up};
+use super::wire::{CoordinatorOrders, Orders, Report};
 
 /// The hidden subcommand that a child runs: [`crate::child`].
-const SUBCOMMAND: &str = "bench-child";
+pub const SUBCOMMAND: &str = "bench-child";
 
 /// A child that has not stopped by then is killed.
 const STOP_WITHIN: Duration = Duration::from_secs(20);
 
 /// A child process. Dropping it kills it.
 #[derive(Debug)]
-pub(crate) struct Process {
+pub struct Process {
     name: String,
     child: Child,
     public: Option<SocketAddr>,
@@ -27,9 +28,13 @@ pub(crate) struct Process {
 
 impl Process {
     /// Starts a child, and waits until it is ready.
-    pub(crate) async fn start(name: impl Into<String>, orders: &Orders) -> Result<Self, Failure> {
-        let name = name.into();
-        let child = Child::again([SUBCOMMAND]).context(format!("cannot start {name}"))?;
+    pub async fn start(name: impl Into<String>, orders: &Orders) -> Result<Self, Failure> {
+        Self::start_as(SUBCOMMAND, name.into(), orders).await
+    }
+
+    /// The same for a child that runs another subcommand of this program.
+    pub async fn start_as(subcommand: &str, name: String, orders: &impl Serialize) -> Result<Self, Failure> {
+        let child = Child::again([subcommand]).context(format!("cannot start {name}"))?;
         let mut process = Self { name, child, public: None, admin: None };
         process.tell(orders)?;
         let said = process.hear().await?;
@@ -39,28 +44,28 @@ impl Process {
     }
 
     /// Starts a coordinator with default settings on the log at this URL.
-    pub(crate) async fn coordinator(log: String) -> Result<Self, Failure> {
+    pub async fn coordinator(log: String) -> Result<Self, Failure> {
         let orders = CoordinatorOrders { log, prepare_record_after: None, identity: None };
         Self::start("coordinator", &Orders::Coordinator(orders)).await
     }
 
     /// Its name in messages.
-    pub(crate) fn name(&self) -> &str {
+    pub fn name(&self) -> &str {
         &self.name
     }
 
     /// Its process id.
-    pub(crate) fn pid(&self) -> u32 {
+    pub fn pid(&self) -> u32 {
         self.child.pid()
     }
 
     /// The URL at which a coordinator serves applications and participants.
-    pub(crate) fn url(&self) -> Result<String, Failure> {
+    pub fn url(&self) -> Result<String, Failure> {
         self.url_at(self.public)
     }
 
     /// The URL at which a coordinator serves operators.
-    pub(crate) fn admin_url(&self) -> Result<String, Failure> {
+    pub fn admin_url(&self) -> Result<String, Failure> {
         self.url_at(self.admin)
     }
 
@@ -71,12 +76,12 @@ impl Process {
     }
 
     /// Sends an order.
-    pub(crate) fn tell(&self, order: &impl Serialize) -> Result<(), Failure> {
+    pub fn tell(&self, order: &impl Serialize) -> Result<(), Failure> {
         self.child.order(order).context(format!("{} has ended", self.name))
     }
 
     /// Waits for its next report. A report of a failure is returned as an error.
-    pub(crate) async fn hear(&mut self) -> Result<Report, Failure> {
+    pub async fn hear(&mut self) -> Result<Report, Failure> {
         let ended = format!("{} has ended", self.name);
         match self.child.report().await.context(&ended)? {
             Some(Report::Failed { error }) => {
@@ -88,39 +93,35 @@ impl Process {
     }
 
     /// Waits for the child's next report, which must be of the same kind as `expected`.
-    pub(crate) async fn expect(&mut self, expected: Report) -> Result<(), Failure> {
+    pub async fn expect(&mut self, expected: Report) -> Result<(), Failure> {
         let said = self.hear().await?;
         if discriminant(&said) == discriminant(&expected) { Ok(()) } else { Err(self.unexpected(&said)) }
     }
 
-    /// Tells a child that was started with [`Orders::Flood`] to send this load, after a warm-up.
-    pub(crate) fn flood(&self, amount: Amount, measure: Duration) -> Result<(), Failure> {
-        self.tell(&Flood { amount, warm_up: warm_up(measure), measure })
-    }
-
-    /// Waits for the results of [`flood`](Self::flood).
-    pub(crate) async fn flooded(&mut self) -> Result<FloodMeasured, Failure> {
+    /// Waits for the child's next report, which must be [`Report::Results`].
+    pub async fn results<T: DeserializeOwned>(&mut self) -> Result<T, Failure> {
         let said = self.hear().await?;
-        if let Report::Flooded(measured) = said { Ok(measured) } else { Err(self.unexpected(&said)) }
+        let Report::Results(results) = said else { return Err(self.unexpected(&said)) };
+        serde_json::from_value(results).context(format!("the results of {} cannot be read", self.name))
     }
 
     /// The error for a report that was not expected.
-    pub(crate) fn unexpected(&self, report: &Report) -> Failure {
+    pub fn unexpected(&self, report: &Report) -> Failure {
         Failure::failed(format!("unexpected report from {}: {report:?}", self.name))
     }
 
     /// Stops it cleanly, and waits until it has ended.
-    pub(crate) async fn stop(self) -> Result<(), Failure> {
+    pub async fn stop(self) -> Result<(), Failure> {
         self.child.stop(STOP_WITHIN).await.map(drop).context(format!("{} did not stop", self.name))
     }
 
     /// Pauses or continues it. The process does not notice.
-    pub(crate) fn signal(&self, signal: Signal) -> Result<(), Failure> {
+    pub fn signal(&self, signal: Signal) -> Result<(), Failure> {
         self.child.signal(signal).context(format!("cannot send a signal to {}", self.name))
     }
 
     /// Kills it with SIGKILL.
-    pub(crate) async fn kill(mut self) -> Result<(), Failure> {
+    pub async fn kill(mut self) -> Result<(), Failure> {
         self.child.kill().await.context(format!("cannot kill {}", self.name))
     }
 }

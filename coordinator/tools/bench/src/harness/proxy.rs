@@ -26,15 +26,15 @@ const RESOLUTION: Duration = Duration::from_micros(500);
 
 /// The traffic of connections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Traffic {
+pub struct Traffic {
     /// How often statements were sent to PostgreSQL and their answer awaited.
-    pub(crate) sql_round_trips: u64,
+    pub sql_round_trips: u64,
     /// Bytes to and from PostgreSQL.
-    pub(crate) sql_bytes: u64,
+    pub sql_bytes: u64,
     /// gRPC messages in both directions. One message of a stream can have many entries.
-    pub(crate) messages: u64,
+    pub messages: u64,
     /// Bytes of those connections in both directions, including the overhead of HTTP/2.
-    pub(crate) bytes: u64,
+    pub bytes: u64,
 }
 
 impl Traffic {
@@ -51,30 +51,30 @@ impl Traffic {
 
 /// How processes reach each other: directly, or through forwarders that count.
 #[derive(Debug, Default)]
-pub(crate) struct Wires {
+pub struct Wires {
     counts: Option<Arc<Mutex<Counts>>>,
     forwarders: Vec<Forwarder>,
 }
 
 impl Wires {
     /// Direct connections: nothing is counted.
-    pub(crate) fn direct() -> Self {
+    pub fn direct() -> Self {
         Self::default()
     }
 
     /// Connections through forwarders, which end when this is dropped.
-    pub(crate) fn counting() -> Self {
+    pub fn counting() -> Self {
         Self { counts: Some(Arc::default()), forwarders: Vec::new() }
     }
 
     /// How many transactions a measurement needs at least. Counting traffic needs more, because the traffic of
     /// transactions that are open at the start or the end is only partly counted.
-    pub(crate) fn done_min(&self) -> u64 {
+    pub fn done_min(&self) -> u64 {
         if self.counts.is_some() { 100 } else { 60 }
     }
 
     /// The URL at which to reach a log or a database. Only PostgreSQL can have a forwarder.
-    pub(crate) async fn sql(&mut self, url: String) -> Result<String, Failure> {
+    pub async fn sql(&mut self, url: String) -> Result<String, Failure> {
         if !url.starts_with("postgres") {
             return Ok(url);
         }
@@ -87,7 +87,7 @@ impl Wires {
     }
 
     /// The URL at which to reach a coordinator.
-    pub(crate) async fn grpc(&mut self, url: String) -> Result<String, Failure> {
+    pub async fn grpc(&mut self, url: String) -> Result<String, Failure> {
         self.through(url, Kind::Grpc).await
     }
 
@@ -96,7 +96,7 @@ impl Wires {
     ///
     /// # Errors
     /// A forwarder has read data that it does not understand.
-    pub(crate) fn traffic(&self, period: &Range<SystemTime>) -> Result<Option<Traffic>, Failure> {
+    pub fn traffic(&self, period: &Range<SystemTime>) -> Result<Option<Traffic>, Failure> {
         let Some(counts) = &self.counts else { return Ok(None) };
         let counts = lock(counts);
         if counts.unclear {

@@ -18,21 +18,21 @@ use crate::report::sample::Sample;
 
 /// A coordinator and participants that do nothing.
 #[derive(Debug)]
-pub(crate) struct System {
-    pub(crate) coordinator: Process,
+pub struct System {
+    pub coordinator: Process,
     /// The coordinator's URL, through a forwarder if traffic is counted.
-    pub(crate) url: String,
-    pub(crate) participants: Vec<Process>,
+    pub url: String,
+    pub participants: Vec<Process>,
 }
 
 impl System {
     /// Starts the coordinator and the participants, and waits until all participants are attached.
-    pub(crate) async fn start(place: &Place, participants: u16, wires: &mut Wires) -> Result<Self, Failure> {
+    pub async fn start(place: &Place, participants: u16, wires: &mut Wires) -> Result<Self, Failure> {
         Self::start_with(place, participants, wires, None).await
     }
 
     /// As [`start`](Self::start), with certificates from a directory: `server.pem`, and one for each resource.
-    pub(crate) async fn start_with(
+    pub async fn start_with(
         place: &Place,
         participants: u16,
         wires: &mut Wires,
@@ -60,13 +60,13 @@ impl System {
     }
 
     /// Transactions that have a branch at each participant, and do nothing there.
-    pub(crate) fn work(&self) -> SubmitWork {
+    pub fn work(&self) -> SubmitWork {
         let resources = self.participants.iter().map(|participant| participant.name().to_owned()).collect();
         SubmitWork { coordinator: self.url.clone(), identity: None, resources, operation: NOTHING.to_owned() }
     }
 
     /// Stops all processes cleanly.
-    pub(crate) async fn stop(self) -> Result<(), Failure> {
+    pub async fn stop(self) -> Result<(), Failure> {
         for participant in self.participants {
             participant.stop().await?;
         }
@@ -76,7 +76,7 @@ impl System {
 
 /// The processes whose cost is measured, with a name for their role.
 #[derive(Debug, Default)]
-pub(crate) struct Watched {
+pub struct Watched {
     /// The role, the process id, and whether its children count.
     all: Vec<(&'static str, u32, bool)>,
     over_time: bool,
@@ -87,24 +87,24 @@ const STEPS: u32 = 20;
 
 impl Watched {
     /// Whether the resident memory is read while the load runs.
-    pub(crate) fn over_time(self, over_time: bool) -> Self {
+    pub fn over_time(self, over_time: bool) -> Self {
         Self { over_time, ..self }
     }
 
     /// Adds a process.
-    pub(crate) fn process(mut self, role: &'static str, pid: u32) -> Self {
+    pub fn process(mut self, role: &'static str, pid: u32) -> Self {
         self.all.push((role, pid, false));
         self
     }
 
     /// Adds processes with their children.
-    pub(crate) fn family(mut self, role: &'static str, pids: impl IntoIterator<Item = u32>) -> Self {
+    pub fn family(mut self, role: &'static str, pids: impl IntoIterator<Item = u32>) -> Self {
         self.all.extend(pids.into_iter().map(|pid| (role, pid, true)));
         self
     }
 
     /// Adds all processes of a system, and the log's server.
-    pub(crate) fn system(mut self, system: &System, place: &Place) -> Self {
+    pub fn system(mut self, system: &System, place: &Place) -> Self {
         self = self.process("coordinator", system.coordinator.pid()).family("log_postgres", place.pids());
         for participant in &system.participants {
             self = self.process("participants", participant.pid());
@@ -140,7 +140,7 @@ impl Watched {
 }
 
 /// Runs the load, and measures its cost and its traffic.
-pub(crate) async fn measure(
+pub async fn measure(
     load: &mut Process,
     run: &Run,
     watched: &Watched,
@@ -168,20 +168,20 @@ pub(crate) async fn measure(
 
 /// The size of one measurement.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Size {
+pub struct Size {
     /// Participants that do nothing.
-    pub(crate) participants: u16,
+    pub participants: u16,
     /// Transactions, calls or writers at the same time.
-    pub(crate) in_flight: u32,
+    pub in_flight: u32,
     /// The duration, after a warm-up.
-    pub(crate) measure: Duration,
+    pub measure: Duration,
     /// The measurement goes on until this much is done.
-    pub(crate) done_min: u64,
+    pub done_min: u64,
 }
 
 /// Starts a coordinator, measures a load, and stops the coordinator. The log's forced writes are counted over the
 /// coordinator's whole life. `work` makes the load from transactions whose branches do nothing.
-pub(crate) async fn measure_life(
+pub async fn measure_life(
     place: &Place,
     load: &mut Process,
     size: Size,

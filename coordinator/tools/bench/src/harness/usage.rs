@@ -6,7 +6,7 @@ use pactum_terminal::Failure;
 
 /// The processor time of a process and of its children that have ended, in seconds. With `family`, also that of its
 /// running children.
-pub(crate) fn cpu_seconds(pid: u32, family: bool) -> Option<f64> {
+pub fn cpu_seconds(pid: u32, family: bool) -> Option<f64> {
     let seconds = |ticks: u64| ticks as f64 / rustix::param::clock_ticks_per_second() as f64;
     let mut all = seconds(ticks(pid)?);
     if family {
@@ -28,7 +28,7 @@ fn thread_seconds(pid: u32) -> Option<f64> {
 
 /// The peak memory of a process, in bytes. With `family`, the anonymous memory of its running children is added. Shared
 /// memory would be counted many times.
-pub(crate) fn peak_memory(pid: u32, family: bool) -> Option<u64> {
+pub fn peak_memory(pid: u32, family: bool) -> Option<u64> {
     let own = status_kib(pid, "VmHWM:")?;
     let of_children = if family {
         children(pid).into_iter().filter_map(|child| status_kib(child, "RssAnon:")).sum()
@@ -39,17 +39,17 @@ pub(crate) fn peak_memory(pid: u32, family: bool) -> Option<u64> {
 }
 
 /// The current memory of a process, in bytes.
-pub(crate) fn resident_memory(pid: u32) -> Option<u64> {
+pub fn resident_memory(pid: u32) -> Option<u64> {
     Some(status_kib(pid, "VmRSS:")? * 1024)
 }
 
 /// Converts bytes to MiB.
-pub(crate) fn mib(bytes: u64) -> f64 {
+pub fn mib(bytes: u64) -> f64 {
     bytes as f64 / 1_048_576.0
 }
 
 /// Returns an error if the figure is unknown.
-pub(crate) fn known(memory: Option<u64>) -> Result<u64, Failure> {
+pub fn known(memory: Option<u64>) -> Result<u64, Failure> {
     let unknown = || Failure::failed("the memory of a process cannot be read on this system");
     memory.ok_or_else(|| unknown().next("run it on Linux"))
 }
@@ -75,7 +75,7 @@ fn children(pid: u32) -> Vec<u32> {
 }
 
 /// A short description of the machine.
-pub(crate) fn machine() -> String {
+pub fn machine() -> String {
     let cores = std::thread::available_parallelism().map_or(0, std::num::NonZero::get);
     let cpu = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let model = cpu.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));

@@ -22,18 +22,18 @@ const CONNECTIONS: usize = 2;
 
 /// An application that submits transactions whose branches do nothing. Its clones share one connection.
 #[derive(Clone)]
-pub(crate) struct Submitter {
+pub struct Submitter {
     pactum: Pactum,
     work: SubmitWork,
 }
 
 impl Submitter {
-    pub(crate) async fn open(work: SubmitWork) -> Result<Self, Failure> {
+    pub async fn open(work: SubmitWork) -> Result<Self, Failure> {
         Ok(Self { pactum: connect(&work.coordinator).await?, work })
     }
 
     /// Submits one transaction with a branch at each resource.
-    pub(crate) async fn submit(&self) -> Result<Outcome, CommitError> {
+    pub async fn submit(&self) -> Result<Outcome, CommitError> {
         let mut submit = self.pactum.submit();
         for resource in &self.work.resources {
             submit = submit.operation(resource, &self.work.operation, Vec::new());
@@ -54,13 +54,13 @@ impl Worker for Submitter {
 
 /// An application that submits transfers. Its clones share one connection.
 #[derive(Clone)]
-pub(crate) struct Transferring {
+pub struct Transferring {
     pactum: Pactum,
     banks: [String; 2],
 }
 
 impl Transferring {
-    pub(crate) async fn open(work: TransferWork) -> Result<Self, Failure> {
+    pub async fn open(work: TransferWork) -> Result<Self, Failure> {
         Ok(Self { pactum: connect(&work.coordinator).await?, banks: work.banks })
     }
 }
@@ -76,7 +76,7 @@ impl Worker for Transferring {
 }
 
 /// Counts a transaction that has committed a write as one unit of work. Any other outcome is an error.
-pub(crate) fn written(outcome: &Outcome) -> Result<u64, BoxError> {
+pub fn written(outcome: &Outcome) -> Result<u64, BoxError> {
     if let Outcome::Committed { read_only: false, .. } = outcome {
         Ok(1)
     } else {
@@ -84,20 +84,20 @@ pub(crate) fn written(outcome: &Outcome) -> Result<u64, BoxError> {
     }
 }
 
-pub(crate) async fn connect(coordinator: &str) -> Result<Pactum, Failure> {
+pub async fn connect(coordinator: &str) -> Result<Pactum, Failure> {
     Pactum::connect_strict(coordinator.to_owned()).await.context(NO_CONNECTION)
 }
 
 /// Makes the requests of an application that does not use the SDK.
 #[derive(Clone, Debug)]
-pub(crate) struct Requests {
+pub struct Requests {
     /// The coordinator's incarnation, which is part of each transaction's id.
     incarnation: Vec<u8>,
     operations: Vec<v1::Operation>,
 }
 
 impl Requests {
-    pub(crate) fn new(work: &SubmitWork, incarnation: Vec<u8>) -> Self {
+    pub fn new(work: &SubmitWork, incarnation: Vec<u8>) -> Self {
         let operations = work.resources.iter().zip(1..).map(|(resource, branch)| v1::Operation {
             branch,
             resource: resource.clone(),
@@ -108,7 +108,7 @@ impl Requests {
     }
 
     /// The request to submit a new transaction.
-    pub(crate) fn submit(&self) -> v1::SubmitRequest {
+    pub fn submit(&self) -> v1::SubmitRequest {
         let gid = Uuid::now_v7().as_bytes().to_vec();
         let id = Some(v1::TransactionId { incarnation: self.incarnation.clone(), gid });
         v1::SubmitRequest { id, operations: self.operations.clone(), ..v1::SubmitRequest::default() }
@@ -116,7 +116,7 @@ impl Requests {
 }
 
 /// Begins a transaction without the SDK, and returns its id.
-pub(crate) async fn begin(
+pub async fn begin(
     client: &mut TransactionsServiceClient<Channel>,
     request: v1::BeginRequest,
 ) -> Result<v1::TransactionId, Failure> {
@@ -125,7 +125,7 @@ pub(crate) async fn begin(
 }
 
 /// Callers that submit transactions with unary calls.
-pub(crate) async fn unary(work: &SubmitWork, in_flight: usize) -> Result<Vec<UnarySubmitter>, Failure> {
+pub async fn unary(work: &SubmitWork, in_flight: usize) -> Result<Vec<UnarySubmitter>, Failure> {
     let channels = channels(&work.coordinator).await?;
     let client = |place: usize| TransactionsServiceClient::new(channels[place % CONNECTIONS].clone());
     let requests = Requests::new(work, begin(&mut client(0), v1::BeginRequest::default()).await?.incarnation);
@@ -135,7 +135,7 @@ pub(crate) async fn unary(work: &SubmitWork, in_flight: usize) -> Result<Vec<Una
 }
 
 /// One caller that submits transactions with unary calls.
-pub(crate) struct UnarySubmitter {
+pub struct UnarySubmitter {
     client: TransactionsServiceClient<Channel>,
     requests: Requests,
 }
@@ -150,10 +150,7 @@ impl Worker for UnarySubmitter {
 
 /// Creates callers of the coordinator's health check. The check does no work, so they measure the bare cost of a unary
 /// call.
-pub(crate) async fn nothing(
-    coordinator: &str,
-    in_flight: usize,
-) -> Result<Vec<HealthClient<Channel>>, Failure> {
+pub async fn nothing(coordinator: &str, in_flight: usize) -> Result<Vec<HealthClient<Channel>>, Failure> {
     Ok(channels(coordinator).await?.into_iter().map(HealthClient::new).cycle().take(in_flight).collect())
 }
 
@@ -172,12 +169,12 @@ async fn channels(coordinator: &str) -> Result<Vec<Channel>, Failure> {
 }
 
 /// A connection to a coordinator, for calls without the SDK.
-pub(crate) async fn channel(coordinator: &str) -> Result<Channel, Failure> {
+pub async fn channel(coordinator: &str) -> Result<Channel, Failure> {
     channel_as(None, coordinator).await
 }
 
 /// Connects like [`channel`], and presents a TLS client certificate if `identity` is given.
-pub(crate) async fn channel_as(identity: Option<&Identity>, coordinator: &str) -> Result<Channel, Failure> {
+pub async fn channel_as(identity: Option<&Identity>, coordinator: &str) -> Result<Channel, Failure> {
     let mut endpoint = Endpoint::from_shared(coordinator.to_owned()).context(NO_CONNECTION)?;
     if let Some(identity) = identity {
         endpoint = endpoint.tls_config(identity.client_tls()?).context(NO_CONNECTION)?;

@@ -19,12 +19,12 @@ const NO_ANSWER: &str = "unexpected answer from a bank's PostgreSQL server";
 const UNREACHABLE: &str = "cannot connect to a temporary PostgreSQL server";
 
 /// Accounts of a bank: enough to spread their rows over many pages, and few enough to create quickly.
-pub(crate) const ACCOUNTS: u32 = 100_000;
+pub const ACCOUNTS: u32 = 100_000;
 /// The first balance of each account: more than a run can move.
 const BALANCE: i64 = 1_000_000_000;
 
 /// The most connections that work at a database. More connections do not make PostgreSQL faster.
-pub(crate) const CONNECTIONS_MAX: u32 = 64;
+pub const CONNECTIONS_MAX: u32 = 64;
 
 /// Connections beyond one pool: Pactum's for statements and for ending branches, ours for counting, and those of the run
 /// before, which the server may still be closing.
@@ -36,10 +36,10 @@ const SETTLE_WITHIN: Duration = Duration::from_secs(20);
 const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(20);
 
 /// The operation that moves money.
-pub(crate) const MOVE: &str = "move";
+pub const MOVE: &str = "move";
 
 /// The statement of every transfer.
-pub(crate) const UPDATE: &str = "UPDATE accounts SET balance = balance + $1 WHERE id = $2";
+pub const UPDATE: &str = "UPDATE accounts SET balance = balance + $1 WHERE id = $2";
 
 const SCHEMA: &str = "\
 CREATE TABLE accounts (id bigint PRIMARY KEY, balance bigint NOT NULL CHECK (balance >= 0)) WITH (fillfactor = 50)";
@@ -48,13 +48,13 @@ const FILL: &str = "INSERT INTO accounts SELECT id, $1 FROM generate_series(1, $
 /// A bank's database. It has its own temporary server, as two services would have, so that the forced writes of each
 /// branch are separate.
 #[derive(Debug)]
-pub(crate) struct Bank {
+pub struct Bank {
     server: PostgresServer,
 }
 
 impl Bank {
     /// Starts the server and creates the accounts.
-    pub(crate) async fn open(in_flight: u32) -> Result<Self, Failure> {
+    pub async fn open(in_flight: u32) -> Result<Self, Failure> {
         let mut settings = settings(None);
         settings.push(("max_connections", (CONNECTIONS_MAX + CONNECTIONS_MORE).to_string()));
         // Branches of answered transfers may still be ending.
@@ -73,12 +73,12 @@ impl Bank {
     }
 
     /// The URL of the database.
-    pub(crate) fn url(&self) -> String {
+    pub fn url(&self) -> String {
         self.server.superuser_url()
     }
 
     /// The process id of the server.
-    pub(crate) fn pid(&self) -> Option<u32> {
+    pub fn pid(&self) -> Option<u32> {
         self.server.pid()
     }
 
@@ -105,7 +105,7 @@ impl Bank {
 ///
 /// # Errors
 /// The sum differs or a branch is prepared, so that the measurement is invalid.
-pub(crate) async fn audit(banks: &[Bank; 2]) -> Result<(), Failure> {
+pub async fn audit(banks: &[Bank; 2]) -> Result<(), Failure> {
     let (one, other) = tokio::try_join!(banks[0].holds(), banks[1].holds())?;
     let (all, then) = (one + other, 2 * i64::from(ACCOUNTS) * BALANCE);
     if all == then {
@@ -116,13 +116,13 @@ pub(crate) async fn audit(banks: &[Bank; 2]) -> Result<(), Failure> {
 
 /// The size of a pool for this many transfers in flight. sqlx pings a connection when it is returned. With spare
 /// connections the next transfer does not wait for that.
-pub(crate) fn pool_size(in_flight: u32) -> u32 {
+pub fn pool_size(in_flight: u32) -> u32 {
     (in_flight + in_flight / 4).min(CONNECTIONS_MAX) + 2
 }
 
 /// A pool for transfers. It does not test connections before use, and opens all of them now, so that no measurement
 /// includes this.
-pub(crate) async fn pool(url: &str, connections: u32) -> Result<PgPool, Failure> {
+pub async fn pool(url: &str, connections: u32) -> Result<PgPool, Failure> {
     let options = PgConnectOptions::from_str(url).context(UNREACHABLE)?;
     PgPoolOptions::new()
         .max_connections(connections)
@@ -134,7 +134,7 @@ pub(crate) async fn pool(url: &str, connections: u32) -> Result<PgPool, Failure>
 }
 
 /// Runs a participant until its parent ends.
-pub(crate) async fn run(orders: DatabaseOrders, parent: &mut Parent) -> Result<(), Failure> {
+pub async fn run(orders: DatabaseOrders, parent: &mut Parent) -> Result<(), Failure> {
     let pool = pool(&orders.database, orders.connections).await?;
     let resource = PostgresResource::new(&orders.resource, pool).context(NOT_STARTED)?;
     participate(None, resource.statements(MOVE, carry_out), orders.coordinator, parent).await
@@ -148,14 +148,14 @@ fn carry_out(payload: &[u8]) -> Result<Vec<Statement>, NoVote> {
 
 /// A change to one account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Change {
-    pub(crate) account: i64,
-    pub(crate) amount: i64,
+pub struct Change {
+    pub account: i64,
+    pub amount: i64,
 }
 
 impl Change {
     /// The payload of an operation with this change.
-    pub(crate) fn payload(self) -> Vec<u8> {
+    pub fn payload(self) -> Vec<u8> {
         [self.account.to_be_bytes(), self.amount.to_be_bytes()].concat()
     }
 
@@ -169,7 +169,7 @@ impl Change {
 /// Draws transfers for one worker. Unless rows are hot, each worker has its own accounts in every bank, so that no transfer waits for
 /// another's locks. The protocols are compared, and no database could detect a deadlock across both.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Transfers {
+pub struct Transfers {
     place: u32,
     of: u32,
     /// The accounts that all workers share.
@@ -178,24 +178,24 @@ pub(crate) struct Transfers {
 
 impl Transfers {
     /// For the worker with this index, of this many workers.
-    pub(crate) fn new(place: usize, of: usize) -> Self {
+    pub fn new(place: usize, of: usize) -> Self {
         let small = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
         Self { place: small(place), of: small(of).clamp(1, ACCOUNTS), hot: None }
     }
 
     /// With a number, all workers use the first so many accounts of each bank.
-    pub(crate) fn hot(self, accounts: Option<u32>) -> Self {
+    pub fn hot(self, accounts: Option<u32>) -> Self {
         Self { hot: accounts, ..self }
     }
 
     /// Draws a transfer as changes with the index of their bank. On hot rows it begins at a random bank.
-    pub(crate) fn draw_in_order(self) -> [(usize, Change); 2] {
+    pub fn draw_in_order(self) -> [(usize, Change); 2] {
         let [one, other] = self.draw();
         if self.hot.is_some() && rand::random() { [(1, other), (0, one)] } else { [(0, one), (1, other)] }
     }
 
     /// Draws a random amount, to move from a random account of one bank to one of the other bank.
-    pub(crate) fn draw(self) -> [Change; 2] {
+    pub fn draw(self) -> [Change; 2] {
         let amount = i64::from(rand::random_range(1..=100_u32)) * if rand::random() { 1 } else { -1 };
         let account = || {
             if let Some(accounts) = self.hot {

@@ -6,22 +6,22 @@ use serde::{Deserialize, Serialize};
 
 /// Counts of a whole run, with its warm-up and the transfers that ended after the measured time.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Conflicts {
+pub struct Conflicts {
     /// Transfers that committed.
-    pub(crate) committed: u64,
+    pub committed: u64,
     /// Runs of a closure after its first.
-    pub(crate) repeated_runs: u64,
+    pub repeated_runs: u64,
     /// Transfers that Pactum gave up.
-    pub(crate) failed: u64,
+    pub failed: u64,
     /// The error of the first of those.
-    pub(crate) first_failure: Option<String>,
+    pub first_failure: Option<String>,
     /// The longest time from the begin of a transfer to its answer.
-    pub(crate) longest_ms: f64,
+    pub longest_ms: f64,
 }
 
 impl Conflicts {
     /// Adds those of another worker or round.
-    pub(crate) fn add(&mut self, other: Self) {
+    pub fn add(&mut self, other: Self) {
         self.committed += other.committed;
         self.repeated_runs += other.repeated_runs;
         self.failed += other.failed;

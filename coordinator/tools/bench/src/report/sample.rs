@@ -10,31 +10,31 @@ use crate::harness::wire::{Measured, per_second};
 
 /// The result of one run.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Sample {
+pub struct Sample {
     /// The results of the load.
-    pub(crate) measured: Measured,
+    pub measured: Measured,
     /// How long the load ran, with its start and warm-up.
-    pub(crate) lasted: Duration,
+    pub lasted: Duration,
     /// Forced writes of the log per transaction.
-    pub(crate) log_syncs_per_tx: Option<f64>,
+    pub log_syncs_per_tx: Option<f64>,
     /// The traffic during the measurement, if it was counted.
-    pub(crate) traffic: Option<Traffic>,
+    pub traffic: Option<Traffic>,
     /// Processor time during the measurement, in seconds, by process.
-    pub(crate) cpu: BTreeMap<String, f64>,
+    pub cpu: BTreeMap<String, f64>,
     /// Peak memory in bytes, by process.
-    pub(crate) memory: BTreeMap<String, u64>,
+    pub memory: BTreeMap<String, u64>,
     /// Resident memory in MiB at equal steps of the measured time, by process. Empty unless it was asked for.
-    pub(crate) resident: BTreeMap<String, Vec<f64>>,
+    pub resident: BTreeMap<String, Vec<f64>>,
 }
 
 impl Sample {
     /// Transactions, calls or rows per second.
-    pub(crate) fn rate(&self) -> f64 {
+    pub fn rate(&self) -> f64 {
         per_second(self.measured.done, self.measured.seconds)
     }
 
     /// Divides the log's forced writes of the whole run by its transactions.
-    pub(crate) fn set_log_syncs(&mut self, forces: i64) {
+    pub fn set_log_syncs(&mut self, forces: i64) {
         let done = self.measured.done_in_all;
         self.log_syncs_per_tx = (done > 0).then(|| forces as f64 / done as f64);
     }
@@ -42,15 +42,15 @@ impl Sample {
 
 /// The median of several values, with the minimum and maximum.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
-pub(crate) struct Spread {
-    pub(crate) median: f64,
-    pub(crate) min: f64,
-    pub(crate) max: f64,
+pub struct Spread {
+    pub median: f64,
+    pub min: f64,
+    pub max: f64,
 }
 
 impl Spread {
     /// Of these values. All zero if there are none.
-    pub(crate) fn of(values: impl IntoIterator<Item = f64>) -> Self {
+    pub fn of(values: impl IntoIterator<Item = f64>) -> Self {
         let mut values: Vec<f64> = values.into_iter().collect();
         values.sort_by(f64::total_cmp);
         let (Some(&min), Some(&max)) = (values.first(), values.last()) else { return Self::default() };
@@ -62,7 +62,7 @@ impl Spread {
 
 /// The ratio of a figure of one kind to that of another, round by round, because a disturbance of the machine affects
 /// both runs of a round. NaN without rounds.
-pub(crate) fn ratios(own: &[Sample], other: &[Sample], figure: fn(&Sample) -> f64) -> Spread {
+pub fn ratios(own: &[Sample], other: &[Sample], figure: fn(&Sample) -> f64) -> Spread {
     let pairs = own.iter().zip(other).map(|(own, other)| figure(own) / figure(other));
     let pairs: Vec<f64> = pairs.collect();
     if pairs.is_empty() { Spread::of([f64::NAN]) } else { Spread::of(pairs) }

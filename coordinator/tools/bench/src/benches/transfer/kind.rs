@@ -5,7 +5,7 @@ use clap::builder::PossibleValue;
 
 /// What makes the transfers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub enum Kind {
     /// Pactum, with a process for each part.
     Pactum,
     /// Pactum in one process, with statements that run at the commit.
@@ -36,7 +36,7 @@ pub(crate) enum Kind {
 
 impl Kind {
     /// All kinds, in the order of a round. Kinds that are compared run close to each other.
-    pub(crate) const ALL: [Self; 13] = [
+    pub const ALL: [Self; 13] = [
         Self::Pactum,
         Self::OneProcess,
         Self::OneProcessSqlx,
@@ -53,10 +53,10 @@ impl Kind {
     ];
 
     /// The kinds that run on hot rows. Hand-written code that changes both banks at once would never leave a deadlock.
-    pub(crate) const HOT: [Self; 3] = [Self::Readme, Self::ReadmeByHand, Self::ReadmeAtCommit];
+    pub const HOT: [Self; 3] = [Self::Readme, Self::ReadmeByHand, Self::ReadmeAtCommit];
 
     /// Its name in reports and on the command line.
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::Pactum => "transfer",
             Self::OneProcess => "one-process",
@@ -75,7 +75,7 @@ impl Kind {
     }
 
     /// The hand-written code that does the same. `None` unless Pactum makes the transfers.
-    pub(crate) fn baseline(self, hot: bool) -> Option<Self> {
+    pub fn baseline(self, hot: bool) -> Option<Self> {
         match self {
             Self::Pactum | Self::OneProcess | Self::OneProcessSqlx | Self::Unordered => Some(Self::Safe),
             Self::ReadmeAtCommit if !hot => Some(Self::InBankByHand),
@@ -90,7 +90,7 @@ impl Kind {
     }
 
     /// Whether the decisions are in the second bank's database.
-    pub(crate) fn decides_in_bank(self) -> bool {
+    pub fn decides_in_bank(self) -> bool {
         matches!(
             self,
             Self::Readme
@@ -102,7 +102,7 @@ impl Kind {
     }
 
     /// Databases in each transfer.
-    pub(crate) fn participants(self) -> u16 {
+    pub fn participants(self) -> u16 {
         if self == Self::OneDatabase { 1 } else { 2 }
     }
 }

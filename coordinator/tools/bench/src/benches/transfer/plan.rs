@@ -14,44 +14,39 @@ const MEASURE_HOT: Duration = Duration::from_secs(4);
 
 /// One row of the report.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Case {
-    pub(crate) kind: Kind,
-    pub(crate) in_flight: u32,
+pub struct Case {
+    pub kind: Kind,
+    pub in_flight: u32,
     /// Whether a further run counts its round trips and messages.
-    pub(crate) counted: bool,
+    pub counted: bool,
 }
 
 /// The rows, and the conditions that all of them share.
 #[derive(Clone, Debug)]
-pub(crate) struct Plan {
+pub struct Plan {
     /// In the order of a round.
-    pub(crate) cases: Vec<Case>,
-    pub(crate) rounds: u32,
+    pub cases: Vec<Case>,
+    pub rounds: u32,
     /// The duration of one measurement.
-    pub(crate) time: Duration,
+    pub time: Duration,
     /// Hot rows: all transfers share this many accounts of each bank.
-    pub(crate) accounts: Option<u32>,
-    pub(crate) log_delay: Option<Duration>,
-    pub(crate) database_delay: Option<Duration>,
+    pub accounts: Option<u32>,
+    pub log_delay: Option<Duration>,
+    pub database_delay: Option<Duration>,
     /// Whether the resident memory is read while the load runs.
-    pub(crate) memory: bool,
+    pub memory: bool,
 }
 
 impl Plan {
     /// Without delays.
-    pub(crate) fn new(
-        cases: Vec<Case>,
-        accounts: Option<u32>,
-        rounds: Option<u32>,
-        time: Option<Duration>,
-    ) -> Self {
+    pub fn new(cases: Vec<Case>, accounts: Option<u32>, rounds: Option<u32>, time: Option<Duration>) -> Self {
         let rounds = rounds.unwrap_or(ROUNDS);
         let time = time.unwrap_or(if accounts.is_some() { MEASURE_HOT } else { MEASURE });
         Self { cases, rounds, time, accounts, log_delay: None, database_delay: None, memory: false }
     }
 
     /// What the command line asks for.
-    pub(crate) fn of(options: &Transfer) -> Result<Self, Failure> {
+    pub fn of(options: &Transfer) -> Result<Self, Failure> {
         let Transfer { in_flight, only, accounts, database_delay, memory, no_counts, common } = options;
         let possible: &[Kind] = if accounts.is_some() { &Kind::HOT } else { &Kind::ALL };
         if let Some(kind) = only.iter().find(|kind| !possible.contains(kind)) {

@@ -63,7 +63,7 @@ fn transfer_report() -> Report {
 
 fn texts(document: &Document<'_>) -> Vec<String> {
     let texts = document.descendants().filter(|node| node.has_tag_name((SVG, "text")));
-    texts.filter_map(|node| node.text().map(str::to_owned)).collect()
+    texts.filter_map(|node| node.text().map(|text| text.trim().to_owned())).collect()
 }
 
 const SVG: &str = "http://www.w3.org/2000/svg";
@@ -77,7 +77,7 @@ fn only<'a>(document: &'a Document<'_>, name: &str) -> &'a str {
 #[test]
 fn a_chart_names_every_run_to_those_who_see_it_and_to_those_who_do_not() {
     for report in [commit_report(), transfer_report()] {
-        let drawn = draw(&report);
+        let drawn = draw(&report).unwrap();
         let document = Document::parse(&drawn).unwrap();
         assert_eq!(document.root_element().attribute("role"), Some("img"));
         assert_eq!(only(&document, "title"), format!("pactum bench {}", report.head.bench));
@@ -102,7 +102,7 @@ fn a_chart_names_every_run_to_those_who_see_it_and_to_those_who_do_not() {
 #[test]
 fn everything_is_drawn_within_the_picture() {
     for report in [commit_report(), transfer_report(), Report::new("commit", LogKind::Memory, None, 1)] {
-        let drawn = draw(&report);
+        let drawn = draw(&report).unwrap();
         let document = Document::parse(&drawn).unwrap();
         let root = document.root_element();
         let size = |name: &str| root.attribute(name).unwrap().parse::<f64>().unwrap();
@@ -112,16 +112,6 @@ fn everything_is_drawn_within_the_picture() {
             assert!((0.0..=most).contains(&value), "{name} {value} is outside: {drawn}");
         };
         for node in root.descendants() {
-            if let (Some(text), Some(anchor)) = (node.text(), node.attribute("text-anchor")) {
-                let x: f64 = node.attribute("x").unwrap().parse().unwrap();
-                let width =
-                    if node.attribute("font-size") == Some("12") { svg::text_width(text) } else { 0.0 };
-                match anchor {
-                    "start" => inside("x", x + width),
-                    "end" => inside("x", x - width),
-                    _ => [x - width / 2.0, x + width / 2.0].into_iter().for_each(|end| inside("x", end)),
-                }
-            }
             for name in ["x", "x1", "x2", "cx", "y", "y1", "y2", "cy"] {
                 if let Some(value) = node.attribute(name) {
                     inside(name, value.parse().unwrap());
@@ -140,7 +130,7 @@ fn everything_is_drawn_within_the_picture() {
 fn figures_of_nothing_are_drawn_as_nothing() {
     let mut report = Report::new("commit", LogKind::Memory, None, 1);
     report.runs.push(Row::new("submit", 2, 1, &[Sample::default()]));
-    let drawn = draw(&report);
+    let drawn = draw(&report).unwrap();
     assert!(!drawn.contains("NaN") && !drawn.contains("inf"), "{drawn}");
     Document::parse(&drawn).unwrap();
 }
