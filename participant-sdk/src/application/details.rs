@@ -142,7 +142,7 @@ macro_rules! details_options {
         /// the feature `opentelemetry`, the default is the span that is current when the transaction begins.
         pub fn traceparent(mut self, traceparent: impl Into<String>) -> Self {
             self.details.traceparent =
-                Some(traceparent.into()).filter(|text| crate::context::is_traceparent(text));
+                Some(traceparent.into()).filter(|text| pactum_proto::headers::is_traceparent(text));
             self
         }
     };

@@ -30,7 +30,7 @@ use super::Shared;
 use super::losers::RetryPermit;
 use super::transaction::{Begin, Transaction};
 use crate::context::Context;
-use crate::context::answer::Blame;
+use crate::context::calls::Blame;
 use crate::context::lessons::Lessons;
 use crate::error::answers::is_server_error;
 use crate::error::{BeginError, Certainty, Refusal, TransactionError, is_worth_repeating};

@@ -17,7 +17,8 @@ use super::ask::{Ask, Asked, Whom, query, wire_branches};
 use super::details::{Details, as_name, details_options};
 use super::spans::{CallSpan, join_current_trace};
 use super::{Shared, description};
-use crate::context::{BranchSet, Context};
+use crate::context::Context;
+use crate::context::branches::BranchSet;
 use crate::error::{AbortError, BeginError, Certainty, CommitError, TransactionError};
 use crate::outcome::{Outcome, Standing};
 

@@ -8,7 +8,6 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use super::Context;
 use super::savepoint::Savepoint;
 
 #[derive(Default)]
@@ -54,11 +53,11 @@ impl Handles {
     /// database. There is no queue, because its first member might not be polled.
     pub(crate) async fn begin_savepoint<'a>(
         &'a self,
-        context: &Context,
+        is_busy_elsewhere: impl Fn() -> bool,
         savepoint: &'a Arc<Savepoint>,
     ) -> Running<'a> {
         loop {
-            let (ended, is_busy) = (self.savepoint_ended.notified(), context.is_busy_elsewhere());
+            let (ended, is_busy) = (self.savepoint_ended.notified(), is_busy_elsewhere());
             {
                 let others = &mut self.lock().savepoints;
                 // Each of them is asked, so that their tests for a poll run at once.

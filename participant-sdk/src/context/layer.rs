@@ -23,7 +23,8 @@ use tonic::Code;
 use tower_layer::Layer;
 use tower_service::Service;
 
-use super::{CONTEXT_HEADER, CURRENT, Context, HeaderError, InTransaction, WithTransaction};
+use super::state::{CURRENT, Context};
+use super::{CONTEXT_HEADER, HeaderError, InTransaction, WithTransaction};
 use crate::error::answers::is_server_code;
 
 const CONTEXT: HeaderName = HeaderName::from_static(CONTEXT_HEADER);

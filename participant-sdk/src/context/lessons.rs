@@ -6,6 +6,8 @@
 
 use http::header::{HeaderMap, HeaderName, HeaderValue};
 
+use super::state::Context;
+
 const HEADER: HeaderName = HeaderName::from_static("pactum-lessons");
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,6 +57,30 @@ impl Lessons {
     pub(super) fn write(self, headers: &mut HeaderMap) {
         for (_, name) in NAMES.iter().filter(|(lesson, _)| self.has(*lesson)) {
             headers.append(HEADER, HeaderValue::from_static(name));
+        }
+    }
+}
+
+impl Context {
+    pub(crate) fn lessons(&self) -> Lessons {
+        self.lock().lessons
+    }
+
+    /// Gives a new run the lessons of the earlier ones.
+    pub(crate) fn set_lessons(&self, lessons: Lessons) {
+        self.lock().lessons = lessons;
+    }
+
+    pub(crate) fn learn(&self, lesson: Lesson) {
+        self.lock().lessons.add(lesson);
+    }
+
+    /// A closure has failed because of a statement with this SQLSTATE.
+    pub(crate) fn learn_from_error(&self, sqlstate: Option<&str>) {
+        const ACTIVE_SQL_TRANSACTION: &str = "25001";
+        let mut parts = self.lock();
+        if parts.branches.has_reader() && sqlstate == Some(ACTIVE_SQL_TRANSACTION) {
+            parts.lessons.add(Lesson::ReaderSetsTransaction);
         }
     }
 }

@@ -9,9 +9,9 @@ use pin_project_lite::pin_project;
 use tokio::task::JoinHandle;
 use tokio::task::futures::TaskLocalFuture;
 
-use super::running::{Joined, Scope};
 use super::savepoint::inherit;
-use super::{CURRENT, Context};
+use super::state::{CURRENT, Context};
+use super::tasks::{Joined, Scope};
 
 /// Runs a future inside a transaction: `client.reserve(request).with(&tx).await?`.
 ///

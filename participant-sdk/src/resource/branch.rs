@@ -32,12 +32,12 @@ use super::transaction_view::TransactionView;
 use super::turn::{Purpose, Turn};
 use crate::access::registry::InUse;
 use crate::context::Context;
-use crate::context::loans::{Loan, Snapshot, Watch};
+use crate::context::borrows::{Loan, Snapshot, Watch};
 use crate::participant::Enlister;
 use crate::session::availability;
 use crate::session::resource::BranchContext;
 
-/// A branch that its service works on. It derefs to the [raw connection](crate::context::loans).
+/// A branch that its service works on. It derefs to the [raw connection](crate::context::borrows).
 pub(super) struct Branch<D: Database> {
     /// The open local transaction. `None` once a method that consumes the branch, such as `enlist` or `leave`, has
     /// taken it.

@@ -8,7 +8,7 @@ use pactum_proto::failure;
 
 use super::postgres::driver::SqlError;
 use super::postgres::sessions::sql as postgres;
-use crate::context::answer::Blame;
+use crate::context::calls::Blame;
 use crate::error::Refusal;
 use crate::participant::EnlistError;
 use crate::session::resource::HookError;

@@ -8,7 +8,8 @@ use super::database::{Database, Finished};
 use super::options::BeginOptions;
 use crate::access::Asker;
 use crate::access::registry::{Caller, Request, TooLate};
-use crate::context::{Context, Held};
+use crate::context::Context;
+use crate::context::at_commit::Held;
 
 /// The reason why a branch is begun.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

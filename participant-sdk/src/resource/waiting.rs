@@ -4,10 +4,10 @@
 //!
 //! | Question | Where |
 //! |---|---|
-//! | When must a transaction wait? | `context/sightings.rs` |
+//! | When must a transaction wait? | `context/visibility.rs` |
 //! | For which branches, and how long? | this file, with `backlog.rs` and `waiting/coordinators.rs` |
 //! | What does a failed wait mean for a transaction? | `waiting/in_transaction.rs` |
-//! | How does a connection wait whose statements the SDK does not see? | `context/loans.rs` |
+//! | How does a connection wait whose statements the SDK does not see? | `context/borrows.rs` |
 
 pub(crate) mod coordinators;
 pub(super) mod in_transaction;
@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep};
 
 use self::coordinators::{Coordinators, decided, enlisted, hidden};
 use super::backlog::{Branches, Decided, Entries, Entry, Listing};
-use crate::context::sightings::Used;
+use crate::context::visibility::Used;
 use crate::session::resource::HookError;
 
 /// Catching up has failed. The database may still lack rows of a transaction that the program has seen in another

@@ -1,5 +1,5 @@
 //! The calls in which a service has enlisted branches. Work of a call can fail after its answer, and only a vote can then
-//! abort the transaction (`context/running.rs`).
+//! abort the transaction (`context/tasks.rs`).
 
 use std::collections::hash_map::Entry;
 use std::sync::Arc;

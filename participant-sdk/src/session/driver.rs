@@ -16,6 +16,7 @@ use std::time::Duration;
 use pactum_core::id::{Branch, Cluster, Incarnation, ResourceName, TransactionId};
 use pactum_core::outcome::{BranchOutcome, Decision};
 use pactum_core::participant::{BranchKey, Event, Participant, SessionId};
+use pactum_proto::headers::is_traceparent;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 use tokio_stream::StreamExt as _;
@@ -37,7 +38,6 @@ use super::peers::{Peer, Peers};
 use super::tasks::Tasks;
 use super::wire::{self, Clock, Incoming, Welcome};
 use super::{Input, Shared};
-use crate::context::is_traceparent;
 use crate::observe::{Observer, Step};
 
 /// The most inputs to handle before the resulting orders are carried out.

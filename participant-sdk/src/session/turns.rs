@@ -13,7 +13,8 @@ use parking_lot::{Mutex, MutexGuard};
 use super::enlister::{EnlistError, Enlister};
 use crate::access::registry::{Caller, InUse, Registry, Request};
 use crate::access::{Asker, Role};
-use crate::context::{Context, Held};
+use crate::context::Context;
+use crate::context::at_commit::Held;
 
 /// For each custom resource that has used [`Enlister::begin`], the registry of its open branches. Clones share the
 /// registries.

@@ -134,7 +134,7 @@ async fn begin_caught_up<D: Database>(
 
     // If no branch is prepared in the database, there are no commits to wait for. Where possible, let the message that
     // begins the local transaction check that, which saves a round trip.
-    let clock = context.sightings_clock();
+    let clock = context.visibility_clock();
     let is_due = context.is_wait_due(database.name());
     if !is_due || database.can_look_at_begin() && database.backlog().was_empty() && !options.may_raise_level()
     {

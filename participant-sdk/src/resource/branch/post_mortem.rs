@@ -11,7 +11,7 @@ use pactum_timers::sdk::CANCEL_PATIENCE;
 use tokio::time::timeout;
 
 use crate::access::registry::Registry;
-use crate::context::answer::PostMortem;
+use crate::context::calls::PostMortem;
 use crate::participant::Enlister;
 use crate::resource::database::{Database, Finished, Local as _};
 

@@ -68,7 +68,7 @@ where
         let ended = |reason| not_run(BranchError::Ended(reason));
         let waited = timeout(
             self.context.time_left(),
-            self.context.handles().begin_savepoint(&self.context, savepoint),
+            self.context.handles().begin_savepoint(|| self.context.is_busy_elsewhere(), savepoint),
         )
         .await;
         let _running = waited.map_err(|_elapsed| {

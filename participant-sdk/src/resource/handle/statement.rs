@@ -13,7 +13,7 @@ use sqlx::{Database, Error};
 use super::lending::Lent;
 use super::{CancelGuard, Handle};
 use crate::access::owners::{Job, Owner};
-use crate::context::note_use_on_thread;
+use crate::context::tasks::note_use_on_thread;
 use crate::resource::turn::Purpose;
 
 /// The owner's side of a job that hands out values. Dropping it cancels the job.

@@ -19,7 +19,7 @@ use super::lending::Lent;
 use super::statement::{Outputs, Values};
 use super::{CancelGuard, Handle};
 use crate::access::owners::Job;
-use crate::context::loans::ROWS_FOR_ONE_WAIT;
+use crate::context::borrows::ROWS_FOR_ONE_WAIT;
 use crate::resource::kept_rows::KeptRows;
 use crate::resource::turn::Purpose;
 

@@ -145,7 +145,7 @@ impl BranchConnection {
     }
 
     #[cfg(feature = "executor")]
-    fn for_statement(&mut self) -> (&mut MySqlConnection, crate::context::loans::Watch) {
+    fn for_statement(&mut self) -> (&mut MySqlConnection, crate::context::borrows::Watch) {
         let (local, watch) = self.0.for_statement();
         (crate::resource::database::Local::connection(local), watch)
     }

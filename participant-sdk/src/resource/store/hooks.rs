@@ -18,7 +18,7 @@ use tokio::time::{timeout, timeout_at};
 
 use super::ids::{Contents, id_of, new_label, overruled_mark, owner_mark};
 use super::{Inner, Store, StoreResource};
-use crate::context::sightings::Used;
+use crate::context::visibility::Used;
 use crate::error::BoxError;
 use crate::participant::Enlister;
 use crate::resource::backlog::{AsListing, Backlog, Listing};

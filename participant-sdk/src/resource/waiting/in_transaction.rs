@@ -9,8 +9,8 @@ use tokio::time::timeout_at;
 
 use super::{CatchUpError, Wait};
 use crate::context::Context;
-use crate::context::loans::HeldDatabase;
-use crate::context::sightings::Used;
+use crate::context::borrows::HeldDatabase;
+use crate::context::visibility::Used;
 use crate::resource::database::Database;
 use crate::resource::errors::BranchError;
 
@@ -24,7 +24,7 @@ pub(in crate::resource) async fn catch_up<D: Database>(
     database: &Arc<D>,
     context: &Context,
 ) -> Result<bool, BranchError> {
-    let clock = context.sightings_clock();
+    let clock = context.visibility_clock();
     let Some(used) = context.unseen(database.name()) else { return Ok(false) };
 
     // Other requests share the queries of this wait. A separate task keeps those queries running even if this future is

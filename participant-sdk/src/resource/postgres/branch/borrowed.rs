@@ -10,7 +10,7 @@ use sqlx::PgPool;
 use super::begin::LocalTransaction;
 use super::probe::Probe;
 use crate::context::Context;
-use crate::context::loans::Watch;
+use crate::context::borrows::Watch;
 use crate::resource::branch::Branch;
 use crate::resource::errors::BranchError;
 use crate::resource::handle::PostgresHandle;

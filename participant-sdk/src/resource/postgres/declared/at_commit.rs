@@ -12,7 +12,7 @@ use super::in_transaction::run_declared;
 use super::statement::Statement;
 use super::{Key, Statements, Wait};
 use crate::context::Context;
-use crate::context::sightings::Used;
+use crate::context::visibility::Used;
 use crate::participant::Enlister;
 use crate::resource::branch::Branch;
 use crate::resource::database::{Database as _, Local as _, give_up};

@@ -32,14 +32,14 @@ impl<D: Driver> BranchConnection<D> {
 
     /// The raw connection, for one statement that runs in the watch.
     #[cfg(any(feature = "executor", feature = "diesel"))]
-    pub(super) fn for_statement(&mut self) -> (&mut RawConnection<D>, crate::context::loans::Watch) {
+    pub(super) fn for_statement(&mut self) -> (&mut RawConnection<D>, crate::context::borrows::Watch) {
         let (local, watch) = self.0.for_statement();
         (D::connection(&mut **crate::resource::database::Local::connection(local)), watch)
     }
 
     /// The same through a shared reference.
     #[cfg(any(feature = "sea-orm", feature = "tokio-postgres"))]
-    pub(super) fn for_shared_statement(&self) -> (&RawConnection<D>, crate::context::loans::Watch) {
+    pub(super) fn for_shared_statement(&self) -> (&RawConnection<D>, crate::context::borrows::Watch) {
         let (connection, watch) = self.0.for_shared_statement();
         (D::shared_connection(&**connection), watch)
     }

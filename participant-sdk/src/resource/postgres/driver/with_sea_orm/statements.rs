@@ -13,8 +13,8 @@ use sea_orm::{
     TransactionSession, TransactionTrait,
 };
 
-use crate::context::Joined;
-use crate::context::loans::Watch;
+use crate::context::borrows::Watch;
+use crate::context::tasks::Joined;
 use crate::resource::postgres::driver::BranchConnection;
 
 /// A savepoint in a branch of SeaORM. Use it as a `DatabaseTransaction`, to which it derefs as its

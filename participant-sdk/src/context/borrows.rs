@@ -17,8 +17,9 @@ use pactum_core::vote::AbortReason;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::{JoinHandle, block_in_place};
 
+use super::failure::incomplete;
 use super::lessons::Lesson;
-use super::{Context, incomplete};
+use super::state::{Context, Parts};
 
 /// So many rows of a stream share one wait of the connections that the program holds in other databases.
 #[cfg(any(feature = "executor", feature = "diesel", feature = "sea-orm"))]
@@ -47,7 +48,7 @@ pub(crate) enum Snapshot {
 }
 
 #[derive(Default)]
-pub(super) struct Loans {
+pub(super) struct Borrows {
     held: Vec<Held>,
     last_number: u64,
     /// Other work has followed the early snapshot of these branches, and may have taken a lock.
@@ -72,7 +73,7 @@ impl Held {
     }
 }
 
-impl Loans {
+impl Borrows {
     pub(super) fn raw_beside(&self, name: &ResourceName) -> Option<&ResourceName> {
         self.held.iter().find(|held| held.is_raw && held.name != *name).map(|held| &held.name)
     }
@@ -94,18 +95,18 @@ impl Loans {
 
 impl Context {
     pub(crate) fn holds_branch(&self) -> bool {
-        !self.lock().loans.held.is_empty()
+        !self.lock().borrows.held.is_empty()
     }
 
     /// Whether the program holds a branch that catches up after all other work.
     #[cfg(feature = "executor")]
     pub(crate) fn holds_eager_branch(&self) -> bool {
-        self.lock().loans.held.iter().any(Held::is_eager)
+        self.lock().borrows.held.iter().any(Held::is_eager)
     }
 
     /// Whether a lock may have been taken elsewhere between the branch's snapshot and its first statement.
     pub(crate) fn was_begun_early(&self, branch: BranchId) -> bool {
-        self.lock().loans.begun_early.contains(&branch)
+        self.lock().borrows.begun_early.contains(&branch)
     }
 
     /// Call this after work that may have taken a lock, before the program sees its result.
@@ -130,11 +131,11 @@ impl Context {
     }
 
     fn waits(&self, mut is_chosen: impl FnMut(&mut Held) -> bool) -> Vec<BoxFuture<'static, ()>> {
-        let mut enlisted = self.lock();
-        let super::Enlisted { loans, sightings, .. } = &mut *enlisted;
+        let mut parts = self.lock();
+        let Parts { borrows, visibility, .. } = &mut *parts;
         let mut waits = Vec::new();
-        for held in &mut loans.held {
-            if is_chosen(held) && sightings.has_turned(&held.name) {
+        for held in &mut borrows.held {
+            if is_chosen(held) && visibility.has_turned(&held.name) {
                 waits.push(Arc::clone(&held.database).catch_up_or_abort(self.clone()));
             }
         }
@@ -180,10 +181,10 @@ impl Loan {
         snapshot: Snapshot,
     ) -> Self {
         let can_block = runtime_can_block() && !context.lessons().has(Lesson::ThreadCannotBlock);
-        let loans = &mut context.lock().loans;
-        loans.last_number += 1;
-        let (number, name) = (loans.last_number, name.clone());
-        loans.held.push(Held {
+        let borrows = &mut context.lock().borrows;
+        borrows.last_number += 1;
+        let (number, name) = (borrows.last_number, name.clone());
+        borrows.held.push(Held {
             number,
             name: name.clone(),
             database: Arc::clone(&database),
@@ -210,7 +211,7 @@ impl Loan {
 
     /// A statement that the SDK sees needs the branch for itself, so an earlier borrow of the raw connection has ended.
     pub(crate) fn end_raw(&self) {
-        if let Some(held) = self.0.context.lock().loans.get(self.0.number) {
+        if let Some(held) = self.0.context.lock().borrows.get(self.0.number) {
             held.is_raw = false;
         }
     }
@@ -223,7 +224,7 @@ impl Loan {
 impl Drop for Loan {
     fn drop(&mut self) {
         let Borrower { context, name, number, .. } = &self.0;
-        let held = context.lock().loans.held.extract_if(.., |held| held.number == *number).next();
+        let held = context.lock().borrows.held.extract_if(.., |held| held.number == *number).next();
         if held.is_some_and(|held| held.is_raw) {
             context.note_use(name);
         }
@@ -232,8 +233,8 @@ impl Drop for Loan {
 
 impl Borrower {
     fn make_raw(&self) -> Result<(), AbortReason> {
-        let mut enlisted = self.context.lock();
-        if let Some(other) = enlisted.loans.raw_beside(&self.name).filter(|_| !enlisted.sightings.is_declined)
+        let mut parts = self.context.lock();
+        if let Some(other) = parts.borrows.raw_beside(&self.name).filter(|_| !parts.visibility.is_declined())
         {
             let cure = if cfg!(feature = "executor") {
                 ""
@@ -247,7 +248,7 @@ impl Borrower {
                 self.name
             )));
         }
-        if let Some(held) = enlisted.loans.get(self.number) {
+        if let Some(held) = parts.borrows.get(self.number) {
             held.is_raw = true;
         }
         Ok(())
@@ -267,7 +268,7 @@ impl Borrower {
             return self.context.interrupt_for(reason);
         }
         self.context.block_for(waits);
-        if let Some(held) = self.context.lock().loans.get(self.number)
+        if let Some(held) = self.context.lock().borrows.get(self.number)
             && let Snapshot::Pending(branch) = held.snapshot
         {
             held.snapshot = Snapshot::Early(branch);
@@ -295,8 +296,8 @@ impl Watch {
 
     /// Keeps the transaction from committing until the result is dropped.
     #[cfg(feature = "sea-orm")]
-    pub(crate) fn hold_commit(&self) -> Option<super::running::Joined> {
-        self.0.as_ref().map(|borrower| super::running::Joined::new(&borrower.context))
+    pub(crate) fn hold_commit(&self) -> Option<super::tasks::Joined> {
+        self.0.as_ref().map(|borrower| super::tasks::Joined::new(&borrower.context))
     }
 
     /// Reads the statement's text, if it matters whether that is a query.
@@ -306,7 +307,7 @@ impl Watch {
 
         let is_early = |held: &mut Held| matches!(held.snapshot, Snapshot::Early(_));
         if let Some(borrower) = &mut self.0
-            && borrower.context.lock().loans.get(borrower.number).is_some_and(is_early)
+            && borrower.context.lock().borrows.get(borrower.number).is_some_and(is_early)
         {
             borrower.is_setting = !read(text().as_ref().as_bytes(), Syntax::default()).has_query;
         }
@@ -316,7 +317,7 @@ impl Watch {
     /// From its first query on, the branch has the snapshot that it would have without Pactum.
     fn note_query(&self) {
         if let Some(borrower) = self.0.as_ref().filter(|borrower| !borrower.is_setting)
-            && let Some(held) = borrower.context.lock().loans.get(borrower.number)
+            && let Some(held) = borrower.context.lock().borrows.get(borrower.number)
         {
             held.snapshot = Snapshot::Settled;
         }

@@ -3,17 +3,17 @@
 //! It is given a moment. If it has not ended by then, or has failed, the transaction aborts. A called service has answered
 //! by that time, so its branches say so in their votes.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use pactum_core::vote::AbortReason;
 use pactum_timers::sdk::TASKS_PATIENCE;
 use tokio::time::{Instant, sleep};
 
-use super::uses::UseWatch;
-use super::{Context, incomplete};
+use super::failure::incomplete;
+use super::state::Context;
 
 const LOOK_AGAIN: Duration = Duration::from_millis(2);
 
@@ -28,10 +28,18 @@ static NEXT_SCOPE: AtomicU64 = AtomicU64::new(0);
 thread_local! {
     /// The futures of `with` that this thread is polling. The code that runs now is inside of them.
     static ENCLOSING: RefCell<Vec<u64>> = const { RefCell::new(Vec::new()) };
+    /// How often this thread has used a connection.
+    static USES: Cell<usize> = const { Cell::new(0) };
+}
+
+pub(crate) fn note_use_on_thread() {
+    USES.set(USES.get().wrapping_add(1));
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Running {
+pub(super) struct RunningWork {
+    /// Closures that have [joined](crate::Pactum::participate) the transaction and still run.
+    joined: usize,
     /// The futures of `with` that have not ended.
     scopes: Vec<u64>,
     /// Whether these must end before the commit. Until then, one may be around the code that will commit or answer.
@@ -44,7 +52,11 @@ pub(super) struct Running {
     has_voter: bool,
 }
 
-impl Running {
+impl RunningWork {
+    pub(super) fn has_joined(&self) -> bool {
+        self.joined > 0
+    }
+
     /// The handler has returned. Returns whether work goes on that no vote would wait for.
     pub(super) fn respond(&mut self) -> bool {
         self.is_answered = true;
@@ -95,16 +107,16 @@ pub(super) struct Scope {
 impl Scope {
     pub(super) fn new(context: &Context) -> Self {
         let id = NEXT_SCOPE.fetch_add(1, Ordering::Relaxed);
-        context.lock().running.scopes.push(id);
+        context.lock().tasks.scopes.push(id);
         Self { id, context: context.clone(), is_half_done: false }
     }
 
     /// Keep the result while the future is polled.
     pub(super) fn watch(&mut self) -> Polled<'_> {
         ENCLOSING.with_borrow_mut(|enclosing| enclosing.push(self.id));
-        let polls = &self.context.inner.polls;
+        let polls = &self.context.state.polls;
         polls.fetch_add(1, Ordering::Relaxed);
-        Polled { polls, _uses: UseWatch::new(&mut self.is_half_done) }
+        Polled { polls, uses_before: USES.get(), has_used: &mut self.is_half_done }
     }
 
     pub(super) fn finish(mut self) {
@@ -114,12 +126,12 @@ impl Scope {
 
 impl Drop for Scope {
     fn drop(&mut self) {
-        let mut enlisted = self.context.lock();
-        enlisted.running.scopes.retain(|scope| *scope != self.id);
+        let mut parts = self.context.lock();
+        parts.tasks.scopes.retain(|scope| *scope != self.id);
         if self.is_half_done {
-            enlisted.set_rollback_only(
+            parts.failure.set_rollback_only(incomplete(
                 "work that was given the transaction was cancelled half-way, or has panicked",
-            );
+            ));
         }
     }
 }
@@ -127,17 +139,50 @@ impl Drop for Scope {
 /// One poll of a [`Scope`].
 pub(super) struct Polled<'a> {
     polls: &'a AtomicUsize,
-    _uses: UseWatch<'a>,
+    uses_before: usize,
+    /// Set if the poll uses a connection, even if it then panics.
+    has_used: &'a mut bool,
 }
 
 impl Drop for Polled<'_> {
     fn drop(&mut self) {
         self.polls.fetch_sub(1, Ordering::Relaxed);
         ENCLOSING.with_borrow_mut(Vec::pop);
+        *self.has_used |= USES.get() != self.uses_before;
+    }
+}
+
+/// The context of a closure. Until this is dropped, the branches that the closure drops are enlisted.
+pub(crate) struct Closure(pub(crate) Context);
+
+impl Drop for Closure {
+    fn drop(&mut self) {
+        if let Some(running) = &self.0.closure {
+            running.store(false, Ordering::Release);
+        }
     }
 }
 
 impl Context {
+    /// Until [`end_joined`](Self::end_joined), the transaction cannot commit.
+    pub(crate) fn begin_joined(&self) {
+        self.lock().tasks.joined += 1;
+    }
+
+    pub(crate) fn end_joined(&self) {
+        self.lock().tasks.joined -= 1;
+    }
+
+    /// The same context for a closure that runs in the transaction.
+    pub(crate) fn for_closure(&self) -> Closure {
+        Closure(Self { state: Arc::clone(&self.state), closure: Some(Arc::new(AtomicBool::new(true))) })
+    }
+
+    /// Whether a branch that is dropped now is enlisted.
+    pub(crate) fn enlists_dropped(&self) -> bool {
+        self.closure.as_ref().is_some_and(|running| running.load(Ordering::Acquire))
+    }
+
     /// Whether the code that runs now is inside no closure and no future of `with`, of any transaction.
     pub(crate) fn is_outside_closures() -> bool {
         ENCLOSING.with_borrow(Vec::is_empty)
@@ -145,18 +190,18 @@ impl Context {
 
     /// Whether another thread is running code of this transaction now.
     pub(crate) fn is_busy_elsewhere(&self) -> bool {
-        let scopes = &self.lock().running.scopes;
+        let scopes = &self.lock().tasks.scopes;
         let own =
             ENCLOSING.with_borrow(|enclosing| enclosing.iter().filter(|it| scopes.contains(it)).count());
-        self.inner.polls.load(Ordering::Relaxed) > own
+        self.state.polls.load(Ordering::Relaxed) > own
     }
 
     pub(crate) fn is_answered(&self) -> bool {
-        self.lock().running.is_answered
+        self.lock().tasks.is_answered
     }
 
     pub(crate) fn add_voter(&self) {
-        self.lock().running.has_voter = true;
+        self.lock().tasks.has_voter = true;
     }
 
     /// Work could not be added. After the answer, the caller would commit without it.
@@ -169,7 +214,7 @@ impl Context {
     /// Waits for the work that was given the application's transaction.
     pub(crate) async fn await_work(&self) {
         self.await_statements().await;
-        self.lock().running.await_other_scopes();
+        self.lock().tasks.await_other_scopes();
         self.objection().await;
     }
 
@@ -178,13 +223,13 @@ impl Context {
         let until = Instant::now() + TASKS_PATIENCE.get();
         loop {
             {
-                let mut enlisted = self.lock();
-                let is_running = enlisted.joined > 0 || enlisted.running.has_awaited_scope();
+                let mut parts = self.lock();
+                let is_running = parts.tasks.has_joined() || parts.tasks.has_awaited_scope();
                 if is_running && Instant::now() >= until {
-                    enlisted.set_rollback_only(STILL_RUNNING);
+                    parts.failure.set_rollback_only(incomplete(STILL_RUNNING));
                 }
-                if enlisted.is_rollback_only || !is_running {
-                    return enlisted.broken.as_ref().map(|reason| Arc::clone(&reason.message));
+                if parts.failure.is_rollback_only() || !is_running {
+                    return parts.failure.reason().map(|reason| Arc::clone(&reason.message));
                 }
             }
             sleep(LOOK_AGAIN).await;
@@ -194,11 +239,11 @@ impl Context {
     /// Whether the SDK will learn if the code that runs now has come to its end. It does for a running closure and its
     /// futures of `with`, and for the task that commits by hand. Any other task or handler could stop halfway unseen.
     pub(crate) fn sees_end_of_work(&self) -> bool {
-        let is_enclosed = self.lock().running.encloses_caller();
+        let is_enclosed = self.lock().tasks.encloses_caller();
         if self.closure.is_some() {
             is_enclosed && self.enlists_dropped()
         } else {
-            self.is_own() && (is_enclosed || self.inner.task == tokio::task::try_id())
+            self.is_own() && (is_enclosed || self.state.task == tokio::task::try_id())
         }
     }
 
@@ -208,11 +253,11 @@ impl Context {
     /// # Errors
     /// The code that runs now is neither inside the closure nor inside a future of `with`. The transaction can then only abort.
     pub(crate) fn refuse_unknown_task(&self) -> Result<(), AbortReason> {
-        let mut enlisted = self.lock();
-        if self.closure.is_none() || enlisted.running.encloses_caller() {
+        let mut parts = self.lock();
+        if self.closure.is_none() || parts.tasks.encloses_caller() {
             return Ok(());
         }
-        enlisted.set_rollback_only(UNKNOWN_TASK);
+        parts.failure.set_rollback_only(incomplete(UNKNOWN_TASK));
         Err(incomplete(UNKNOWN_TASK))
     }
 }

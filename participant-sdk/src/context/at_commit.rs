@@ -11,14 +11,17 @@ use std::task::{self, Poll, Waker};
 use futures::future::BoxFuture;
 use pactum_core::id::ResourceName;
 
+use super::failure::incomplete;
 use super::lessons::Lesson;
-use super::{Context, Enlisted};
+use super::state::{Context, Parts};
 
 /// Runs the waiting statements of one resource.
 type Run = Box<dyn FnOnce(Context) -> BoxFuture<'static, ()> + Send>;
 
 #[derive(Default)]
-pub(super) struct Statements {
+pub(super) struct WaitingStatements {
+    /// How many [`Held`] exist.
+    held: usize,
     /// By the resources' names, which is the order in which they would run at the vote.
     waiting: BTreeMap<ResourceName, Run>,
     /// While they run: who waits for that.
@@ -31,7 +34,7 @@ pub(super) struct Statements {
     overtaken_earlier: Option<ResourceName>,
 }
 
-impl Statements {
+impl WaitingStatements {
     pub(super) fn note_call(&mut self) {
         self.note_unseen_call();
         self.overtaken = self.overtaken.take().or_else(|| self.elsewhere.clone());
@@ -60,10 +63,10 @@ impl Statements {
     }
 }
 
-impl Enlisted {
+impl Parts {
     pub(super) fn check_call_after_statements(&mut self, worked_in: &ResourceName) {
-        if let Some(waiting) = self.statements.overtaken.clone() {
-            if self.statements.elsewhere.is_none() {
+        if let Some(waiting) = self.at_commit.overtaken.clone() {
+            if self.at_commit.elsewhere.is_none() {
                 self.lessons.add(Lesson::CallsByHand);
             }
             self.refuse_overtaking(worked_in, &waiting);
@@ -71,21 +74,21 @@ impl Enlisted {
     }
 
     pub(super) fn check_work_after_statements(&mut self, worked_in: &ResourceName) {
-        if let Some(waiting) = self.statements.elsewhere.clone() {
+        if let Some(waiting) = self.at_commit.elsewhere.clone() {
             self.refuse_overtaking(worked_in, &waiting);
         }
     }
 
     fn refuse_overtaking(&mut self, worked_in: &ResourceName, waiting: &ResourceName) {
-        self.set_rollback_only(&format!(
+        self.failure.set_rollback_only(incomplete(&format!(
                 "work in {worked_in} would run before the statements for {waiting} that were given to at_commit, without \
                  their rows and locks: call at_commit after all other work, or use begin instead"
-            ));
+            )));
     }
 
     /// Whether all later work must pass this context first. A connection that the program holds already does not.
     fn sees_later_work(&self) -> bool {
-        self.held == 0 && self.statements.running.is_none() && !self.lessons.has(Lesson::CallsByHand)
+        self.at_commit.held == 0 && self.at_commit.running.is_none() && !self.lessons.has(Lesson::CallsByHand)
     }
 }
 
@@ -98,9 +101,8 @@ impl Context {
     /// Call this before statements for a resource are added. The vote runs the resources in the order of their names, so it would run
     /// the waiting statements of a later name too late. Those run now, unless the program has declined the waiting rule.
     pub(crate) async fn keep_order_before(&self, resource: &ResourceName) {
-        let would_overtake = |enlisted: &Enlisted| {
-            !enlisted.sightings.is_declined
-                && enlisted.statements.waiting.keys().any(|other| other > resource)
+        let would_overtake = |parts: &Parts| {
+            !parts.visibility.is_declined() && parts.at_commit.waiting.keys().any(|other| other > resource)
         };
         if would_overtake(&self.lock()) {
             self.run_statements().await;
@@ -109,18 +111,20 @@ impl Context {
 
     /// The resources whose statements run at the vote before those of this one, and whose locks must guard them.
     pub(crate) fn statements_before(&self, resource: &ResourceName) -> BTreeSet<ResourceName> {
-        let enlisted = self.lock();
-        let earlier = enlisted.statements.waiting.keys().filter(|other| *other < resource);
-        earlier.filter(|_| !enlisted.sightings.is_declined).cloned().collect()
+        let parts = self.lock();
+        let earlier = parts.at_commit.waiting.keys().filter(|other| *other < resource);
+        earlier.filter(|_| !parts.visibility.is_declined()).cloned().collect()
     }
 
     /// The program reads a store now, from code that cannot await the statements and their locks.
     pub(crate) fn check_read_after_statements(&self, store: &ResourceName) {
-        let mut enlisted = self.lock();
-        let waiting = enlisted.statements.waiting.keys().next().cloned();
-        if let Some(waiting) = waiting.filter(|_| !enlisted.sightings.is_declined && !enlisted.read) {
-            enlisted.lessons.add(Lesson::CallsByHand);
-            enlisted.refuse_overtaking(store, &waiting);
+        let mut parts = self.lock();
+        let waiting = parts.at_commit.waiting.keys().next().cloned();
+        if let Some(waiting) =
+            waiting.filter(|_| !parts.visibility.is_declined() && !parts.branches.is_closed())
+        {
+            parts.lessons.add(Lesson::CallsByHand);
+            parts.refuse_overtaking(store, &waiting);
         }
     }
 
@@ -131,9 +135,9 @@ impl Context {
         run: Run,
         add: impl FnOnce() -> T,
     ) -> Option<T> {
-        let mut enlisted = self.lock();
-        enlisted.sees_later_work().then(|| {
-            enlisted.statements.waiting.insert(resource.clone(), run);
+        let mut parts = self.lock();
+        parts.sees_later_work().then(|| {
+            parts.at_commit.waiting.insert(resource.clone(), run);
             add()
         })
     }
@@ -144,17 +148,17 @@ impl Context {
     }
 
     pub(super) fn poll_statements(&self, cx: &mut task::Context<'_>) -> Poll<()> {
-        let mut enlisted = self.lock();
-        if let Some(wakers) = &mut enlisted.statements.running {
+        let mut parts = self.lock();
+        if let Some(wakers) = &mut parts.at_commit.running {
             wakers.push(cx.waker().clone());
             return Poll::Pending;
         }
-        if enlisted.statements.waiting.is_empty() || enlisted.read {
+        if parts.at_commit.waiting.is_empty() || parts.branches.is_closed() {
             return Poll::Ready(());
         }
-        let waiting = std::mem::take(&mut enlisted.statements.waiting);
-        enlisted.statements.running = Some(vec![cx.waker().clone()]);
-        drop(enlisted);
+        let waiting = std::mem::take(&mut parts.at_commit.waiting);
+        parts.at_commit.running = Some(vec![cx.waker().clone()]);
+        drop(parts);
         let running = RunningStatements(self.clone());
         // A task, so that they run to their end even if the later work is dropped.
         tokio::spawn(async move {
@@ -167,32 +171,9 @@ impl Context {
 
     /// Waits for statements that have begun to run. The others are left for the vote.
     pub(super) async fn await_statements(&self) {
-        if self.lock().statements.running.is_some() {
+        if self.lock().at_commit.running.is_some() {
             self.run_statements().await;
         }
-    }
-
-    /// Whether the transaction is known to have a branch of this resource.
-    #[cfg(feature = "outbox")]
-    pub(crate) fn has_used(&self, resource: &ResourceName) -> bool {
-        self.lock().branches.iter().any(|branch| branch.resource == *resource)
-    }
-
-    /// Whether this resource was begun first, so that it commits last.
-    #[cfg(feature = "outbox")]
-    pub(crate) fn is_outermost(&self, resource: &ResourceName) -> bool {
-        let enlisted = self.lock();
-        enlisted
-            .branches
-            .iter()
-            .find(|branch| !branch.id.is_remote() && !branch.id.is_of_store())
-            .is_some_and(|first| first.resource == *resource)
-    }
-
-    /// Gives a resource that has only waiting statements the outermost place in the commit order.
-    #[cfg(feature = "outbox")]
-    pub(crate) fn commit_last(&self, resource: &ResourceName) {
-        self.lock().branches.sort_by_key(|branch| branch.resource != *resource || !branch.id.works_at_vote());
     }
 }
 
@@ -201,7 +182,29 @@ struct RunningStatements(Context);
 
 impl Drop for RunningStatements {
     fn drop(&mut self) {
-        let wakers = self.0.lock().statements.running.take();
+        let wakers = self.0.lock().at_commit.running.take();
         wakers.into_iter().flatten().for_each(Waker::wake);
+    }
+}
+
+/// The program holds a resource, or is beginning one, until this is dropped. It could use it at any time.
+#[derive(Debug)]
+pub(crate) struct Held(Context);
+
+impl Held {
+    pub(crate) fn new(context: &Context) -> Self {
+        context.lock().at_commit.held += 1;
+        Self(context.clone())
+    }
+
+    /// The program adds work to a resource without locks.
+    pub(crate) fn note_work(&self, resource: &ResourceName) {
+        self.0.note_work(resource);
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        self.0.lock().at_commit.held -= 1;
     }
 }

@@ -1,4 +1,4 @@
-//! What a called service tells its caller: the branches of the call, or why the transaction must abort.
+//! Calls between services. A called service tells its caller the branches of the call, or why the transaction must abort.
 
 use std::collections::BTreeMap;
 
@@ -6,10 +6,11 @@ use futures::future::{BoxFuture, join_all};
 use http::header::{HeaderMap, HeaderValue};
 use pactum_core::id::{Branch, ResourceName};
 use pactum_core::vote::{AbortKind, AbortReason};
-use pactum_proto::headers::{self, ABORTED_HEADER, EnlistedHeader};
+use pactum_proto::headers::{self, ABORTED_HEADER, ENLISTED_HEADER, EnlistedHeader};
 use pactum_proto::v1::FailureKind;
 
-use super::{Context, ENLISTED_HEADER, Enlisted, STILL_JOINED, incomplete};
+use super::failure::incomplete;
+use super::state::{Context, Parts};
 
 const LEFT_RUNNING: &str = "a part of its work was still running when it answered";
 
@@ -31,25 +32,45 @@ pub(crate) struct Blame {
     pub(crate) is_of_mysql: bool,
 }
 
-/// What a call knows of its own work.
 #[derive(Default)]
-pub(super) struct Answer {
+pub(super) struct ServiceCalls {
+    /// Calls that were sent with the context and have not been answered.
+    unanswered: usize,
+    /// For the work of the call that this process serves.
     post_mortems: BTreeMap<ResourceName, Box<dyn PostMortem>>,
     /// A statement has failed, and the handler's error does not show why.
     has_hidden_failure: bool,
 }
 
+impl ServiceCalls {
+    /// Whether a called service may have done work that is not known here.
+    pub(super) fn has_unanswered(&self) -> bool {
+        self.unanswered > 0
+    }
+}
+
 impl Context {
+    /// The value of the `pactum-context` header for a call that starts now. Use it if your transport does not
+    /// support [`ContextLayer::client`](super::ContextLayer::client), and pass the response's headers to [`Self::record_response`]. Until
+    /// then the call counts as unanswered, and commit asks the coordinator even if no branch is known.
+    pub fn header_value(&self) -> String {
+        let mut parts = self.lock();
+        parts.calls.unanswered += 1;
+        parts.at_commit.note_call();
+        parts.note_service();
+        headers::format_context(&self.id(), self.time_left())
+    }
+
     /// The headers for the response of a called service, whose caller passes them to [`Self::record_response`]. Use this if your
     /// transport does not support [`ContextLayer::server`](super::ContextLayer::server). Call it when the handler has
     /// returned, also with an error.
     pub fn response_headers(&self) -> HeaderMap {
-        let mut enlisted = self.lock();
+        let mut parts = self.lock();
         if !self.is_own() {
-            enlisted.respond();
+            parts.respond();
         }
         let mut all = HeaderMap::new();
-        enlisted.lessons.write(&mut all);
+        parts.lessons.write(&mut all);
         let mut append = |name: &'static str, value: Option<String>| {
             if let Some(Ok(value)) = value.map(HeaderValue::try_from) {
                 all.append(name, value);
@@ -58,12 +79,12 @@ impl Context {
         let line = |branches: &[Branch], more, too_many| {
             headers::format_enlisted(&EnlistedHeader { branches: branches.to_vec(), more, too_many })
         };
-        if let Some(reason) = enlisted.failure() {
+        if let Some(reason) = parts.why_not_commit() {
             append(ENLISTED_HEADER, line(&[], false, true));
             append(ABORTED_HEADER, Some(headers::format_aborted(&reason)));
             return all;
         }
-        append(ENLISTED_HEADER, line(&enlisted.sorted(), enlisted.unanswered > 0, false));
+        append(ENLISTED_HEADER, line(&parts.branches.sorted(), parts.calls.unanswered > 0, false));
         all
     }
 
@@ -78,26 +99,26 @@ impl Context {
     }
 
     pub(super) fn read_response(&self, headers: &HeaderMap) {
-        let mut enlisted = self.lock();
-        enlisted.note_service();
-        enlisted.lessons.read(headers);
-        match enlisted.unanswered.checked_sub(1) {
-            Some(others) => enlisted.unanswered = others,
-            None => enlisted.statements.note_reused_header(),
+        let mut parts = self.lock();
+        parts.note_service();
+        parts.lessons.read(headers);
+        match parts.calls.unanswered.checked_sub(1) {
+            Some(others) => parts.calls.unanswered = others,
+            None => parts.at_commit.note_reused_header(),
         }
         for value in headers.get_all(ABORTED_HEADER) {
-            enlisted.take_failure(headers::parse_aborted(value.to_str().unwrap_or_default()));
+            parts.take_failure(headers::parse_aborted(value.to_str().unwrap_or_default()));
         }
         for value in headers.get_all(ENLISTED_HEADER) {
             match value.to_str().ok().and_then(|text| headers::parse_enlisted(text).ok()) {
-                Some(found) => enlisted.take_line(found),
+                Some(found) => parts.take_line(found),
                 None => {
-                    enlisted.take_failure(incomplete("the list of branches in a response is malformed"));
+                    parts.take_failure(incomplete("the list of branches in a response is malformed"));
                 }
             }
         }
-        if enlisted.unanswered == 0 {
-            enlisted.statements.note_all_answered();
+        if parts.calls.unanswered == 0 {
+            parts.at_commit.note_all_answered();
         }
     }
 
@@ -113,43 +134,43 @@ impl Context {
     ///
     /// If the work must not commit, a service gets a list that makes its caller's commit abort, and the application an empty one.
     pub fn enlisted(&self) -> Vec<Branch> {
-        let mut enlisted = self.lock();
+        let mut parts = self.lock();
         if self.is_own() {
-            return if enlisted.is_rollback_only { Vec::new() } else { enlisted.sorted() };
+            return if parts.failure.is_rollback_only() { Vec::new() } else { parts.branches.sorted() };
         }
-        let failure = if enlisted.running.encloses_caller() {
+        let failure = if parts.tasks.encloses_caller() {
             // This may be no answer, so only this list makes a caller abort, and the work goes on.
-            let leaves_work = enlisted.running.may_respond();
-            enlisted.failure().or_else(|| leaves_work.then(|| incomplete(LEFT_RUNNING)))
+            let leaves_work = parts.tasks.may_respond();
+            parts.why_not_commit().or_else(|| leaves_work.then(|| incomplete(LEFT_RUNNING)))
         } else {
-            enlisted.respond();
-            enlisted.failure()
+            parts.respond();
+            parts.why_not_commit()
         };
         failure.map_or_else(
-            || enlisted.sorted(),
-            |reason| vec![headers::stand_in(reason.kind, enlisted.branches.first())],
+            || parts.branches.sorted(),
+            |reason| vec![headers::stand_in(reason.kind, parts.branches.all().first())],
         )
     }
 
     /// Adds a branch that has enlisted. Adding it again changes nothing. With more than [`BRANCHES_MAX`](super::BRANCHES_MAX)
     /// branches the transaction can only abort.
     pub fn record_enlisted(&self, branch: Branch) {
-        let mut enlisted = self.lock();
-        enlisted.note_service();
-        enlisted.statements.note_unseen_call();
-        enlisted.take_branch(branch);
-        drop(enlisted);
+        let mut parts = self.lock();
+        parts.note_service();
+        parts.at_commit.note_unseen_call();
+        parts.take_branch(branch);
+        drop(parts);
         self.catch_up_where_raw();
     }
 
     pub(crate) fn add_post_mortem(&self, resource: &ResourceName, post_mortem: Box<dyn PostMortem>) {
-        self.lock().answer.post_mortems.insert(resource.clone(), post_mortem);
+        self.lock().calls.post_mortems.insert(resource.clone(), post_mortem);
     }
 
     /// A closure has failed with an error that shows no error of a database. Returns whether a statement had failed all the same.
     pub(crate) async fn look_for_hidden_failure(&self, blame: Option<&Blame>) -> bool {
         let has_failed = self.blame_database(blame).await;
-        self.lock().answer.has_hidden_failure |= has_failed;
+        self.lock().calls.has_hidden_failure |= has_failed;
         has_failed
     }
 
@@ -158,7 +179,7 @@ impl Context {
     /// The error of `blame` may come from a connection outside of the transaction. So it counts only if a statement has
     /// failed in exactly one database. MySQL cannot tell that, so its error counts in each database of that kind.
     pub(crate) async fn blame_database(&self, blame: Option<&Blame>) -> bool {
-        let databases: Vec<_> = std::mem::take(&mut self.lock().answer.post_mortems).into_values().collect();
+        let databases: Vec<_> = std::mem::take(&mut self.lock().calls.post_mortems).into_values().collect();
         let mut looks = Vec::new();
         for database in &databases {
             looks.push(database.has_failed());
@@ -184,26 +205,21 @@ impl Context {
     /// for it, it may have been a deadlock. Another run does no harm if it was none.
     pub(super) fn respond(&self, is_server_error: bool) -> HeaderMap {
         {
-            let mut enlisted = self.lock();
-            if is_server_error && enlisted.answer.has_hidden_failure {
+            let mut parts = self.lock();
+            if is_server_error && parts.calls.has_hidden_failure {
                 let why = "a statement has failed, perhaps in a conflict with another transaction";
-                enlisted.break_for(AbortReason::new(AbortKind::LockTimeout, why));
+                parts.failure.note(AbortReason::new(AbortKind::LockTimeout, why));
             }
         }
         self.response_headers()
     }
 }
 
-impl Enlisted {
+impl Parts {
     fn respond(&mut self) {
-        if self.running.respond() {
-            self.break_for(incomplete(LEFT_RUNNING));
+        if self.tasks.respond() {
+            self.failure.note(incomplete(LEFT_RUNNING));
         }
-    }
-
-    /// Why the work that is done so far must not commit.
-    pub(super) fn failure(&self) -> Option<AbortReason> {
-        self.broken.clone().or_else(|| (self.joined > 0).then(|| incomplete(STILL_JOINED)))
     }
 
     fn take_line(&mut self, found: EnlistedHeader) {
@@ -212,7 +228,7 @@ impl Enlisted {
         }
         if found.more {
             // Never counted as answered: the missing branches will not be reported later.
-            self.unanswered += 1;
+            self.calls.unanswered += 1;
         }
         if found.too_many {
             self.take_failure(incomplete(
@@ -225,20 +241,20 @@ impl Enlisted {
         if let Some(kind) = headers::stands_in_for(&branch) {
             return self.take_failure(AbortReason::new(kind, "the work of a called service has failed"));
         }
-        if self.branches.contains(&branch) {
+        if self.branches.all().contains(&branch) {
             return;
         }
         if branch.id.works_at_vote() {
-            self.statements.note_elsewhere(&branch.resource);
+            self.at_commit.note_elsewhere(&branch.resource);
         } else if !branch.id.is_remote() {
             self.check_call_after_statements(&branch.resource);
         }
-        self.add(branch);
+        self.add_branch(branch);
     }
 
     /// The service has not named its branches, so only the coordinator can end them.
     fn take_failure(&mut self, reason: AbortReason) {
-        self.unanswered += 1;
-        self.break_for(reason);
+        self.calls.unanswered += 1;
+        self.failure.note(reason);
     }
 }
