@@ -27,9 +27,9 @@ use self::caller::{Caller, unknown};
 pub(crate) use self::usage::Place;
 use self::usage::{Kind, Usage};
 use crate::config::Config;
-use crate::connection::{Connections, Peer};
 use crate::error::ServiceError;
-use crate::seldom::Seldom;
+use crate::rate_limit::Seldom;
+use crate::serve::connection::{Connections, Peer};
 
 /// How much of a path is logged. Ours are shorter.
 const PATH_CHARS_MAX: usize = 80;

@@ -1,27 +1,10 @@
 //! The service for operators: shows open transactions and the log, and performs acts. The only decision that operators
 //! can cause is to abort an undecided transaction, through the log (law 11).
 
-mod act;
-mod audit;
-mod blocked;
-mod branches;
-mod by_hand;
-mod config;
-mod early;
-mod examine;
-mod filter;
-mod find;
+pub(crate) mod actions;
 pub(crate) mod health;
-mod heuristics;
-mod info;
-mod log_status;
-mod notes;
-mod participants;
-mod problems;
-mod resolved;
-mod show;
-mod watch;
-mod why;
+mod inspect;
+pub(crate) mod scrape;
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -31,20 +14,21 @@ use pactum_proto::v1;
 use pactum_proto::v1::admin_service_server::AdminService;
 use tonic::{Request, Response, Status};
 
+pub(crate) use self::actions::Trail;
+pub(crate) use self::health::notes::NoteKeeper;
+use self::inspect::find::Listing;
+use self::inspect::{blocked, config, show, watch};
 use crate::config::Setting;
 use crate::decision_log::DecisionLog;
 use crate::error::ServiceError;
-use crate::examine::Examiner;
+use crate::examiner::Examiner;
 use crate::lifecycle::Lifecycle;
 use crate::metrics::{History, Metrics};
 use crate::registry::Registry;
 use crate::service::transactions::Transactions;
 use crate::shard::Shards;
 use crate::tasks::Tasks;
-pub(crate) use act::Trail;
-use find::Listing;
 pub(crate) use health::latest::Latest;
-pub(crate) use notes::NoteKeeper;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Admin {

@@ -33,43 +33,37 @@ pub mod trace;
 
 mod access;
 mod admin;
-mod attach;
-mod connection;
 mod error;
-mod examine;
-mod journal;
+mod examiner;
 mod lifecycle;
 mod log_clock;
 mod metrics;
-mod newcomers;
 mod open;
 mod outages;
-mod outbox;
+mod rate_limit;
 mod recovery;
 mod registry;
-mod reply;
-mod seldom;
+mod send_queue;
 mod serve;
 mod service;
-mod session;
 mod shard;
 mod stalls;
+mod status;
 mod tasks;
 mod wire;
-mod witness;
 
-#[cfg(feature = "bench")]
-#[doc(hidden)]
-pub use serve::bench;
-
-pub use admin::health::expectations::Expectations;
-pub use config::Config;
-pub use connection::Listener;
-pub use open::{
-    OpenLogError, open_log, open_log_for, open_log_with, open_log_with_credentials, read_log_with_credentials,
-};
 pub use pactum_access::{identities, operator, own_token};
 pub use pactum_log as decision_log;
 #[cfg(feature = "contract")]
 pub use pactum_log::decision_log_contract;
+
+pub use crate::serve::connection::Listener;
+pub use admin::health::expectations::Expectations;
+pub use config::Config;
+pub use open::{
+    OpenLogError, open_log, open_log_for, open_log_with, open_log_with_credentials, read_log_with_credentials,
+};
+#[cfg(feature = "bench")]
+#[doc(hidden)]
+pub use serve::bench;
 pub use serve::{Coordinator, InProcess, Listeners, ServeError, follow_certificate, serve};

@@ -16,8 +16,8 @@ use crate::decision_log::{LogView, Replication, heartbeats};
 use crate::error::ServiceError;
 use crate::log_clock::{LogClock, NewGids};
 use crate::metrics::Recovery;
-use crate::newcomers::Newcomers;
 use crate::outages::OutageDetector;
+use crate::recovery::newcomers::Newcomers;
 
 /// The state that streams get at their start and after each change.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -11,22 +11,20 @@
 //!   adds the blocks up.
 //! * Counters need no question to a shard. Each shard keeps its number of transactions in doubt, and the age of the
 //!   oldest, up to date (`shard/progress.rs`). What waits is looked up for a scrape, or taken from a recent look
-//!   (`admin/health/look.rs`).
+//!   (`admin/health/poll.rs`).
 //! * Ids are never labels. Resource names are, up to [`RESOURCES_MAX`](resources::RESOURCES_MAX) of them.
 //!
 //! `docs/reference/metrics.md` lists all metrics; a test compares it with a scrape.
 
 mod aborts;
-mod exposition;
+pub(crate) mod exposition;
 mod failures;
-mod health;
-mod histogram;
+pub(crate) mod health;
+pub(crate) mod histogram;
 mod history;
-mod problems;
 mod reloads;
-mod resources;
-pub(crate) mod scrape;
-mod shards;
+pub(crate) mod resources;
+pub(crate) mod shards;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -49,33 +47,33 @@ pub(crate) use shards::{Ended, Phase, ShardMeter};
 
 /// The metrics of one coordinator. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Metrics(Arc<Counted>);
+pub(crate) struct Metrics(pub(crate) Arc<Counted>);
 
 /// Has the expiry of the certificate that a gateway in this process shows to its clients.
 pub(crate) static OF_GATEWAY: LazyLock<Metrics> = LazyLock::new(Metrics::default);
 
 #[derive(Debug)]
-struct Counted {
+pub(crate) struct Counted {
     shards: Mutex<Vec<Arc<ShardMeter>>>,
-    resources: Resources,
-    append_duration: Histogram,
-    append_rows: Histogram,
-    appends_unknown: AtomicU64,
-    holds: Histogram,
+    pub(crate) resources: Resources,
+    pub(crate) append_duration: Histogram,
+    pub(crate) append_rows: Histogram,
+    pub(crate) appends_unknown: AtomicU64,
+    pub(crate) holds: Histogram,
     /// Those that were refused, and those that were taken.
-    snapshots: [AtomicU64; 2],
-    recovery_runs: [AtomicU64; 2],
-    takeovers: AtomicU64,
-    incarnations: AtomicU64,
-    forgotten_rows: AtomicU64,
-    outbox_rejects: [AtomicU64; 2],
-    shed: [AtomicU64; Shed::ALL.len()],
-    heuristics: [AtomicU64; 4],
+    pub(crate) snapshots: [AtomicU64; 2],
+    pub(crate) recovery_runs: [AtomicU64; 2],
+    pub(crate) takeovers: AtomicU64,
+    pub(crate) incarnations: AtomicU64,
+    pub(crate) forgotten_rows: AtomicU64,
+    pub(crate) outbox_rejects: [AtomicU64; 2],
+    pub(crate) shed: [AtomicU64; Shed::ALL.len()],
+    pub(crate) heuristics: [AtomicU64; 4],
     /// Counts by act and result.
-    acts: Mutex<BTreeMap<(&'static str, &'static str), u64>>,
-    overruled: [AtomicU64; 2],
+    pub(crate) acts: Mutex<BTreeMap<(&'static str, &'static str), u64>>,
+    pub(crate) overruled: [AtomicU64; 2],
     /// When the first certificate expires, in seconds since 1970; the largest number if there is none.
-    certificate_ends: AtomicU64,
+    pub(crate) certificate_ends: AtomicU64,
     reloads: Reloads,
     aborts: Aborts,
     failures: Failures,
@@ -126,10 +124,10 @@ pub(crate) enum Shed {
 }
 
 impl Shed {
-    const ALL: [Self; 6] =
+    pub(crate) const ALL: [Self; 6] =
         [Self::Transactions, Self::Queue, Self::Participants, Self::Log, Self::Draining, Self::Overload];
 
-    const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Transactions => "transactions",
             Self::Queue => "queue",
@@ -172,7 +170,7 @@ impl Metrics {
         add(&self.0.snapshots[usize::from(is_taken)], 1);
     }
 
-    fn shards(&self) -> parking_lot::MutexGuard<'_, Vec<Arc<ShardMeter>>> {
+    pub(crate) fn shards(&self) -> parking_lot::MutexGuard<'_, Vec<Arc<ShardMeter>>> {
         self.0.shards.lock()
     }
 

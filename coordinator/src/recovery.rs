@@ -18,8 +18,8 @@
 //! Participants cannot ask a coordinator without an address, such as an embedded one. So the commits of an ended incarnation are
 //! divided among those with an address. The others finish a transaction only if all of its databases are attached to them.
 
-mod audits;
 mod forgetting;
+pub(crate) mod newcomers;
 mod pace;
 mod scan;
 mod takeover;
@@ -33,19 +33,17 @@ use pactum_core::coordinator::Event;
 use pactum_core::id::{Gid, Incarnation};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, timeout};
 
-pub(crate) use audits::complete_for_ever;
-pub(crate) use forgetting::forget_for_ever;
-pub(crate) use takeover::Takeover;
-use watch::Watch;
-
 use crate::decision_log::causes::chain;
 use crate::decision_log::{DecisionLogError, LogView};
-use crate::journal::Journal;
 use crate::lifecycle::{Lifecycle, Member};
 use crate::log_clock::LogClock;
 use crate::metrics::Metrics;
 use crate::observe::{Observer, Step};
 use crate::shard::Shards;
+use crate::shard::log_client::Journal;
+pub(crate) use forgetting::forget_for_ever;
+pub(crate) use takeover::Takeover;
+use watch::Watch;
 
 /// Keeps our incarnation alive in the log, and ends those that have lapsed.
 pub(crate) struct Keeper {

@@ -2,9 +2,11 @@
 
 mod departures;
 mod incidents;
+pub(crate) mod known_commits;
 mod left_prepared;
 mod lock_waits;
 mod reported;
+pub(crate) mod session;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -14,8 +16,8 @@ use foldhash::fast::FixedState;
 use pactum_core::id::{Branch, InstanceId, ResourceName};
 use parking_lot::{RwLock, RwLockReadGuard};
 
+use self::session::Session;
 use crate::error::ServiceError;
-use crate::session::Session;
 use crate::wire::Registration;
 use departures::Departures;
 use incidents::Incidents;

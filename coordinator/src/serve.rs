@@ -18,29 +18,32 @@ use pactum_timers::coordinator::LAST_ANSWERS;
 use tokio::net::TcpListener;
 use tokio::time::{Instant, timeout_at};
 
+use crate::admin::actions::takeover::complete_for_ever;
+
 #[cfg(feature = "bench")]
 pub mod bench;
+pub(crate) mod connection;
 mod in_process;
 mod parts;
 mod ports;
 mod tls;
 
+use self::connection::{Listener, Socket};
 use crate::admin::{Admin, Latest};
 use crate::config::{Config, ConfigError};
-use crate::connection::{Listener, Socket};
 use crate::decision_log::DecisionLog;
 use crate::decision_log::causes::chain;
 use crate::decision_log::finisher::{Finisher, FinisherConfig};
 use crate::decision_log::writer::{LogWriter, WriterConfig};
 use crate::error::ServiceError;
-use crate::examine::Examiner;
-use crate::journal::Journal;
+use crate::examiner::Examiner;
 use crate::lifecycle::Lifecycle;
 use crate::metrics::{History, Metrics, not_ready};
 use crate::outages::OutageDetector;
-use crate::recovery::{Keeper, Takeover, complete_for_ever, forget_for_ever};
+use crate::recovery::{Keeper, Takeover, forget_for_ever};
 use crate::registry::Registry;
 use crate::service::snapshots::Readers;
+use crate::shard::log_client::Journal;
 use crate::shard::{Inspect, Phases, Selection};
 use crate::tasks::Tasks;
 pub use in_process::InProcess;
@@ -332,7 +335,7 @@ impl Coordinator {
         let own_token = admin.as_ref().and_then(|_| ports::own_token(&config, addresses.admin, &parts.tasks));
         if let Some(socket) = admin {
             let gate = ports::gate(&config, addresses.admin, identities.clone(), own_token.clone());
-            let others = crate::metrics::scrape::routes(parts.monitoring(), operators.clone());
+            let others = crate::admin::scrape::routes(parts.monitoring(), operators.clone());
             let server = Server { tasks: &reporting, ..server };
             addresses.serve_operators(&server, socket, gate, operators.clone(), others)?;
         }

@@ -1,5 +1,6 @@
 //! The services: convert, call, convert. [`wire`](crate::wire) converts.
 
+pub(crate) mod attach;
 pub(crate) mod decisions;
 pub(crate) mod http;
 pub(crate) mod in_flight;

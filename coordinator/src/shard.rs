@@ -19,8 +19,10 @@ mod handle;
 pub(crate) mod history;
 mod holders;
 mod inspect;
+pub(crate) mod log_client;
 mod owners;
 mod progress;
+pub(crate) mod reply;
 mod requests;
 
 use std::collections::{HashMap, HashSet};
@@ -39,26 +41,25 @@ use pactum_guards::last_branch::LastBranches;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
+use self::log_client::ShardJournal;
+use self::reply::Waiting;
+use crate::decision_log::HeuristicRecord;
+use crate::error::ServiceError;
+use crate::lifecycle::Lifecycle;
+use crate::log_clock::NewGids;
+use crate::metrics::{Reject, Shed};
+use crate::observe::{Observer, Step};
+use crate::registry::session::Sent;
+use crate::registry::{Registry, Sessions};
+use crate::wire::{self, Refused};
 pub(crate) use admission::Admission;
 pub(crate) use backlog::Backlog;
+use backlog::Order;
 pub(crate) use handle::{Gauge, Input, Request, Shards};
 pub(crate) use holders::Holders;
 pub(crate) use inspect::{Inspect, Phases, Selection};
 pub(crate) use owners::Owners;
 pub(crate) use progress::TransactionProgress;
-
-use crate::decision_log::HeuristicRecord;
-use crate::error::ServiceError;
-use crate::journal::ShardJournal;
-use crate::lifecycle::Lifecycle;
-use crate::log_clock::NewGids;
-use crate::metrics::{Reject, Shed};
-use crate::observe::{Observer, Step};
-use crate::registry::{Registry, Sessions};
-use crate::reply::Waiting;
-use crate::session::Sent;
-use crate::wire::{self, Refused};
-use backlog::Order;
 
 /// The most inputs that are processed before orders are carried out. More makes larger batches for the log under load.
 /// At this size the first order waits well under a millisecond for the last input.

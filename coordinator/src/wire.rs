@@ -20,6 +20,7 @@ use pactum_core::outcome::Details;
 use pactum_core::spelling::DESCRIPTION_LABEL;
 use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_proto::batches::{CallId, Entries};
+pub(crate) use pactum_proto::hello::{Hello, Registration};
 use pactum_proto::limits::{BATCH_MESSAGES_MAX, PAYLOAD_BYTES_MAX, PAYLOADS_BYTES_MAX};
 use pactum_proto::v1::pipeline_call::Call as PipelineCall;
 use pactum_proto::{v1, values};
@@ -28,6 +29,8 @@ use prost::bytes::Bytes;
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 
+use crate::error::ServiceError;
+use crate::send_queue::Measured;
 pub(crate) use answers::{
     Reply, abort, begun, commit, enlist_answer, inquiry_answer, known, member, outcome, pipeline_answer,
     prepare, refused, replication, settle, welcome, welcome_participant,
@@ -35,11 +38,7 @@ pub(crate) use answers::{
 pub(crate) use examined::{
     Answer, Examined, FINDINGS_MAX, examine, examine_prepared, overrule, question, set_draining,
 };
-pub(crate) use pactum_proto::hello::{Hello, Registration};
 pub(crate) use participants::{FromParticipant, Read, Refused, opening, participant_messages};
-
-use crate::error::ServiceError;
-use crate::outbox::Measured;
 
 /// This coordinator's own limits and defaults.
 #[derive(Clone, Copy, Debug)]

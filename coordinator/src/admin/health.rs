@@ -18,15 +18,16 @@
 
 mod board;
 pub(crate) mod expectations;
+pub(super) mod gauges;
 pub(super) mod in_doubt;
 mod judge;
-pub(crate) mod kind;
 pub(crate) mod latest;
 pub(crate) mod list;
-mod look;
-pub(crate) mod note;
+pub(super) mod notes;
 pub(super) mod onsets;
 mod overview;
+mod poll;
+mod service;
 pub(super) mod vanished;
 mod words;
 

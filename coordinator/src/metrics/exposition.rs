@@ -11,24 +11,24 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use super::histogram::Counts;
 
 /// The content type of [OpenMetrics](https://prometheus.io/docs/specs/om/open_metrics_spec/).
-pub(super) const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+pub(crate) const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// The content type of the older format.
-pub(super) const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
+pub(crate) const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-pub(super) type Label<'a> = (&'static str, &'a str);
+pub(crate) type Label<'a> = (&'static str, &'a str);
 
 /// Writes metrics, each with all its series.
-pub(super) struct Page<'a>(pub(super) DescriptorEncoder<'a>);
+pub(crate) struct Page<'a>(pub(crate) DescriptorEncoder<'a>);
 
 impl Page<'_> {
     /// A counter without labels. `_total` is added to its name.
-    pub(super) fn counter(&mut self, name: &str, help: &str, value: u64) -> fmt::Result {
+    pub(crate) fn counter(&mut self, name: &str, help: &str, value: u64) -> fmt::Result {
         ConstCounter::new(value).encode(self.open(name, help, MetricType::Counter)?)
     }
 
     /// A counter with several series. `_total` is added to its name.
-    pub(super) fn counters<'l, const N: usize>(
+    pub(crate) fn counters<'l, const N: usize>(
         &mut self,
         name: &str,
         help: &str,
@@ -42,12 +42,12 @@ impl Page<'_> {
     }
 
     /// A gauge without labels.
-    pub(super) fn gauge(&mut self, name: &str, help: &str, value: f64) -> fmt::Result {
+    pub(crate) fn gauge(&mut self, name: &str, help: &str, value: f64) -> fmt::Result {
         ConstGauge::new(value).encode(self.open(name, help, MetricType::Gauge)?)
     }
 
     /// A gauge with several series.
-    pub(super) fn gauges<'l, const N: usize>(
+    pub(crate) fn gauges<'l, const N: usize>(
         &mut self,
         name: &str,
         help: &str,
@@ -61,12 +61,12 @@ impl Page<'_> {
     }
 
     /// A histogram without labels.
-    pub(super) fn histogram(&mut self, name: &str, help: &str, counts: &Counts) -> fmt::Result {
+    pub(crate) fn histogram(&mut self, name: &str, help: &str, counts: &Counts) -> fmt::Result {
         shown(&mut self.open(name, help, MetricType::Histogram)?, counts)
     }
 
     /// A histogram with several series.
-    pub(super) fn histograms<'l, const N: usize>(
+    pub(crate) fn histograms<'l, const N: usize>(
         &mut self,
         name: &str,
         help: &str,
@@ -94,7 +94,7 @@ fn shown(encoder: &mut MetricEncoder<'_>, counts: &Counts) -> fmt::Result {
 }
 
 /// Whether the `Accept` header asks for `OpenMetrics`. A weight of 0 is ignored: no scraper sends one.
-pub(super) fn wants_open_metrics(accept: &str) -> bool {
+pub(crate) fn wants_open_metrics(accept: &str) -> bool {
     accept.split(',').any(|part| {
         let kind = part.split(';').next().unwrap_or_default().trim();
         kind.eq_ignore_ascii_case("application/openmetrics-text")
@@ -103,7 +103,7 @@ pub(super) fn wants_open_metrics(accept: &str) -> bool {
 
 /// Converts `OpenMetrics` to text format 0.0.4. The samples are the same, but a counter is described by its full name,
 /// and there is no end marker.
-pub(super) fn as_text(open_metrics: &str) -> String {
+pub(crate) fn as_text(open_metrics: &str) -> String {
     let mut text = String::with_capacity(open_metrics.len() + 1024);
     let mut help = None;
     for line in open_metrics.lines() {

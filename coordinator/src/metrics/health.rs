@@ -68,7 +68,7 @@ fn has_ended(task: &str) -> String {
 
 /// The answer to a probe.
 #[derive(Debug, Serialize)]
-pub(super) struct Report {
+pub(crate) struct Report {
     /// `live`, `ready`, or `not live`, `not ready`.
     status: &'static str,
     /// Why it is not live or ready.
@@ -77,18 +77,18 @@ pub(super) struct Report {
 }
 
 impl Report {
-    pub(super) fn live(failed: Option<&str>) -> Self {
+    pub(crate) fn live(failed: Option<&str>) -> Self {
         match failed {
             None => Self { status: "live", reasons: Vec::new() },
             Some(task) => Self { status: "not live", reasons: vec![has_ended(task)] },
         }
     }
 
-    pub(super) fn ready(why_not: Vec<String>) -> Self {
+    pub(crate) fn ready(why_not: Vec<String>) -> Self {
         Self { status: if why_not.is_empty() { "ready" } else { "not ready" }, reasons: why_not }
     }
 
-    pub(super) fn is_good(&self) -> bool {
+    pub(crate) fn is_good(&self) -> bool {
         self.reasons.is_empty()
     }
 }

@@ -31,7 +31,7 @@ const ROWS: &[u64] = &[1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024, 2048];
 const NANOS_PER_SECOND: f64 = 1e9;
 
 #[derive(Debug)]
-pub(super) struct Histogram {
+pub(crate) struct Histogram {
     bounds: &'static [u64],
     /// How many recorded units make one displayed unit.
     unit: f64,
@@ -68,7 +68,7 @@ impl Histogram {
 
     /// The sum of several histograms with the same bounds. The count is the sum of the buckets, so the two agree even
     /// if values are recorded meanwhile.
-    pub(super) fn total<'a>(mut all: impl Iterator<Item = &'a Self>) -> Option<Counts> {
+    pub(crate) fn total<'a>(mut all: impl Iterator<Item = &'a Self>) -> Option<Counts> {
         let first = all.next()?;
         let mut buckets: Vec<(f64, u64)> =
             first.bounds.iter().map(|bound| (to_float(*bound) / first.unit, 0)).collect();
@@ -86,7 +86,7 @@ impl Histogram {
 }
 
 #[derive(Debug, PartialEq)]
-pub(super) struct Counts {
+pub(crate) struct Counts {
     pub(super) sum: f64,
     pub(super) count: u64,
     /// Each bucket's upper bound and its own count, not cumulative.
@@ -125,7 +125,7 @@ impl Counts {
 
 /// Beyond 2^53 the last digits are lost, which does not matter for display.
 #[allow(clippy::cast_precision_loss, reason = "a metric is a float")]
-pub(super) fn to_float(value: u64) -> f64 {
+pub(crate) fn to_float(value: u64) -> f64 {
     value as f64
 }
 

@@ -127,20 +127,20 @@ impl ResourceMeter {
     }
 
     /// All calls: question, answer and count.
-    pub(super) fn calls(&self) -> impl Iterator<Item = (&'static str, &'static str, u64)> + '_ {
+    pub(crate) fn calls(&self) -> impl Iterator<Item = (&'static str, &'static str, u64)> + '_ {
         let counted = Call::ALL
             .iter()
             .map(|(call, op, code)| (*op, *code, self.calls[*call as usize].load(Ordering::Relaxed)));
         counted.filter(|(_, _, count)| *count > 0)
     }
 
-    pub(super) fn unfinished(&self) -> i64 {
+    pub(crate) fn unfinished(&self) -> i64 {
         self.unfinished.load(Ordering::Relaxed)
     }
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Resources(RwLock<BTreeMap<Arc<str>, Arc<ResourceMeter>>>);
+pub(crate) struct Resources(RwLock<BTreeMap<Arc<str>, Arc<ResourceMeter>>>);
 
 impl Resources {
     /// The meter of a resource. It takes a lock, so callers keep the result.
@@ -153,7 +153,7 @@ impl Resources {
         Arc::clone(meters.entry(name.into()).or_insert_with_key(ResourceMeter::new))
     }
 
-    pub(super) fn all(&self) -> BTreeMap<Arc<str>, Arc<ResourceMeter>> {
+    pub(crate) fn all(&self) -> BTreeMap<Arc<str>, Arc<ResourceMeter>> {
         self.0.read().clone()
     }
 }

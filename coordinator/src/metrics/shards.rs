@@ -22,7 +22,7 @@ pub(crate) enum Phase {
 }
 
 impl Phase {
-    pub(super) const ALL: [(Self, &'static str); 4] = [
+    pub(crate) const ALL: [(Self, &'static str); 4] = [
         (Self::Prepare, "prepare"),
         (Self::Decide, "decide"),
         (Self::Finish, "finish"),
@@ -40,7 +40,7 @@ pub(crate) enum Ended {
 }
 
 impl Ended {
-    pub(super) const ALL: [(Self, &'static str); 4] = [
+    pub(crate) const ALL: [(Self, &'static str); 4] = [
         (Self::Committed, "committed"),
         (Self::ReadOnly, "read_only"),
         (Self::Aborted, "aborted"),
@@ -49,7 +49,7 @@ impl Ended {
 }
 
 /// The label for each reason of an abort. A kind stands at its own place; a deadlock has no kind of its own.
-pub(super) const ABORTS: [(Option<AbortKind>, &str); 11] = [
+pub(crate) const ABORTS: [(Option<AbortKind>, &str); 11] = [
     (Some(AbortKind::Requested), "requested"),
     (Some(AbortKind::VotedNo), "voted_no"),
     (Some(AbortKind::LocalFailure), "local_failure"),
@@ -123,28 +123,28 @@ impl ShardMeter {
         self.in_doubt_since.store(since.unwrap_or(NONE), Ordering::Relaxed);
     }
 
-    pub(super) fn count_of(&self, ended: Ended) -> u64 {
+    pub(crate) fn count_of(&self, ended: Ended) -> u64 {
         self.ended[ended as usize].load(Ordering::Relaxed)
     }
 
     /// The aborts with the label at this place.
-    pub(super) fn aborts_at(&self, place: usize) -> u64 {
+    pub(crate) fn aborts_at(&self, place: usize) -> u64 {
         self.aborts[place].load(Ordering::Relaxed)
     }
 
-    pub(super) fn count_recovered(&self) -> u64 {
+    pub(crate) fn count_recovered(&self) -> u64 {
         self.recovered.load(Ordering::Relaxed)
     }
 
-    pub(super) fn phase(&self, phase: Phase) -> &Histogram {
+    pub(crate) fn phase(&self, phase: Phase) -> &Histogram {
         &self.phases[phase as usize]
     }
 
-    pub(super) fn in_doubt(&self) -> u64 {
+    pub(crate) fn in_doubt(&self) -> u64 {
         self.in_doubt.load(Ordering::Relaxed)
     }
 
-    pub(super) fn in_doubt_since(&self) -> Option<u64> {
+    pub(crate) fn in_doubt_since(&self) -> Option<u64> {
         Some(self.in_doubt_since.load(Ordering::Relaxed)).filter(|since| *since != NONE)
     }
 }

@@ -30,11 +30,11 @@ use super::pace::Pace;
 use super::takeover::Takeover;
 use crate::decision_log::causes::chain;
 use crate::decision_log::{DecisionLogError, FinishUpdate, NumberedCommit};
-use crate::journal::Journal;
 use crate::lifecycle::Lifecycle;
 use crate::observe::{Observer, Step};
 use crate::registry::Registry;
 use crate::shard::Shards;
+use crate::shard::log_client::Journal;
 
 /// Commits in a page. More makes the statement and its memory larger; this takes a few milliseconds.
 const PAGE: u32 = 1000;

@@ -9,12 +9,12 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::Membership;
 use super::scan::Scan;
 use crate::decision_log::causes::chain;
-use crate::journal::Journal;
 use crate::lifecycle::Lifecycle;
 use crate::metrics::Metrics;
 use crate::observe::Observer;
 use crate::registry::Registry;
 use crate::shard::Shards;
+use crate::shard::log_client::Journal;
 
 /// The health service's name for recovery. Its status is *not serving* while a record cannot be read.
 const RECOVERY_HEALTH: &str = "pactum.recovery";

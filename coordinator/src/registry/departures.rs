@@ -9,8 +9,8 @@ use pactum_guards::restore::DEMO_PREFIX;
 use pactum_proto::settings::{GATEWAY, PROCESS};
 use parking_lot::Mutex;
 
-use crate::admin::health::note::Vanished;
-use crate::session::Session;
+use super::session::Session;
+use crate::status::note::Vanished;
 
 const DEPARTURES_MAX: usize = 4096;
 

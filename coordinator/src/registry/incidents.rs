@@ -8,9 +8,8 @@ use pactum_proto::v1;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::admin::health::kind::ROWS_SUSPECT;
-use crate::admin::health::list::causes::began;
-use crate::admin::health::note::MARK;
+use crate::status::kind::{ROWS_SUSPECT, began};
+use crate::status::note::MARK;
 
 /// So many fit into one entry of the audit.
 const INCIDENTS_MAX: usize = 256;

@@ -18,9 +18,9 @@ use uuid::Uuid;
 
 use super::Coordinator;
 pub use crate::decision_log::columns::Columns;
-use crate::outbox::{Drain, Outbox, OutboxLimits};
-use crate::reply::ReplyTo;
-use crate::session::Session;
+use crate::registry::session::Session;
+use crate::send_queue::{Drain, Outbox, OutboxLimits};
+use crate::shard::reply::ReplyTo;
 use crate::shard::{Input, Request};
 use crate::wire::{ToApplication, ToParticipant};
 

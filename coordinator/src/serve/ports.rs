@@ -23,11 +23,11 @@ use tonic::service::Routes;
 use tonic::transport::server::{Router, Server as Builder};
 use tonic_health::pb::health_server::{Health, HealthServer};
 
+use super::connection::{Connections, Limits, Socket, holder_in, peer_in};
 use super::{ServeError, tls};
 use crate::access;
 use crate::admin::Admin;
 use crate::config::Config;
-use crate::connection::{Connections, Limits, Socket, holder_in, peer_in};
 use crate::service::UNARY_BYTES_MAX;
 use crate::service::participants::Participants;
 use crate::service::transactions::Transactions;

@@ -23,12 +23,12 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio_rustls::TlsAcceptor;
 
 use super::ServeError;
+use super::connection::{Connection, Connections};
 use crate::certificate::{self, Certificate, Purpose};
 use crate::config::{Config, Tls, to_text};
-use crate::connection::{Connection, Connections};
 use crate::decision_log::causes::chain;
 use crate::metrics::{Metrics, OF_GATEWAY};
-use crate::seldom::Seldom;
+use crate::rate_limit::Seldom;
 use crate::service::http::Authorities;
 
 /// How often to warn again of certificates that expire soon, in looks: once a day.

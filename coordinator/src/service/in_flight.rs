@@ -16,7 +16,7 @@ use pactum_core::id::Gid;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 
 use crate::error::ServiceError;
-use crate::outbox::BATCH_MESSAGES_MAX;
+use crate::send_queue::BATCH_MESSAGES_MAX;
 use crate::shard::Shards;
 use crate::wire::Call;
 

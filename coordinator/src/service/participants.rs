@@ -9,10 +9,10 @@ use pactum_proto::v1;
 use pactum_proto::values::{Batch, ParticipantMessage};
 use tonic::{Request, Response, Status, Streaming};
 
+use super::attach::SessionContext;
 use crate::access::caller::Caller;
-use crate::attach::SessionContext;
-use crate::connection::peer;
-use crate::outbox::{Drain, Outbox, OutboxLimits};
+use crate::send_queue::{Drain, Outbox, OutboxLimits};
+use crate::serve::connection::peer;
 use crate::tasks::Tasks;
 use crate::wire::{Inbound, ToParticipant};
 

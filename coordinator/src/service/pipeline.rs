@@ -15,8 +15,8 @@ use super::transactions::Transactions;
 use crate::access::caller::{self, Caller};
 use crate::error::ServiceError;
 use crate::lifecycle::Standing;
-use crate::outbox::{Drain, Outbox, OutboxLimits};
-use crate::reply::ReplyTo;
+use crate::send_queue::{Drain, Outbox, OutboxLimits};
+use crate::shard::reply::ReplyTo;
 use crate::shard::{Input, Request};
 use crate::wire::{self, Call, Inbound, PipelineEntry, ToApplication};
 

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
 use crate::error::ServiceError;
-use crate::examine::Examiner;
+use crate::examiner::Examiner;
 use crate::lifecycle::Lifecycle;
 use crate::shard::{Inspect, Selection, Shards};
 

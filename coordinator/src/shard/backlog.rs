@@ -18,7 +18,7 @@ use pactum_timers::coordinator::IN_HAND_MAX;
 use tokio::time::Instant;
 
 use crate::registry::Sessions;
-use crate::session::{Sent, Session};
+use crate::registry::session::{Sent, Session};
 use crate::wire::{self, ToParticipant};
 
 /// The most decisions of a backlog in one outbox. More would delay new decisions. With fewer than two batches, a quick
@@ -221,8 +221,8 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::outbox::{Drain, Outbox, OutboxLimits};
     use crate::registry::Registry;
+    use crate::send_queue::{Drain, Outbox, OutboxLimits};
 
     fn bank() -> ResourceName {
         ResourceName::new("bank-a").unwrap()

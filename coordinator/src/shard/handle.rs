@@ -14,8 +14,8 @@ use tokio::time::Instant;
 use super::history::PastStep;
 use super::inspect::Inspect;
 use super::progress::InDoubt;
+use super::reply::ReplyTo;
 use crate::error::ServiceError;
-use crate::reply::ReplyTo;
 use crate::wire::Reply;
 
 /// A message to a shard from outside.

@@ -6,10 +6,10 @@ use pactum_core::coordinator::{Answer, Event, InquiryAnswer, SubmittedBranch};
 use pactum_core::id::{BranchId, Gid, InstanceId};
 use pactum_core::time::Timestamp;
 
+use super::reply::{ReplyTo, Waiting};
 use super::{Cause, Request, Shard};
 use crate::error::ServiceError;
 use crate::metrics::Shed;
-use crate::reply::{ReplyTo, Waiting};
 use crate::wire::{self, Registration};
 
 impl Shard {

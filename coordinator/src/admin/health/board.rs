@@ -7,9 +7,9 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
-use super::note::NODE;
 use crate::decision_log::notes::{Note, NoteChanges, Notes, REMOVED_KEPT};
 use crate::decision_log::{DecisionLog, DecisionLogError};
+use crate::status::note::NODE;
 
 #[derive(Debug)]
 pub(crate) struct Board {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use pactum_proto::v1::{self, Concern};
 
-use super::kind::UNEXPECTED;
+use crate::status::kind::UNEXPECTED;
 
 /// The options of `pactum check`. The default expects nothing.
 #[derive(Clone, Debug, Default)]

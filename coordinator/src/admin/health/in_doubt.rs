@@ -12,11 +12,12 @@ use pactum_proto::advice::{self, Act};
 use pactum_proto::v1;
 use pactum_timers::coordinator::{FINISHED_WITHIN, STUCK_AFTER};
 
-use super::super::blocked::{Blocked, InDatabase};
-use super::super::branches::Answer;
-use super::super::early::in_database;
-use super::super::find::Found;
-use super::super::{Admin, show};
+use super::super::Admin;
+use crate::admin::inspect::blocked::{Blocked, InDatabase};
+use crate::admin::inspect::branches::Answer;
+use crate::admin::inspect::early::in_database;
+use crate::admin::inspect::find::Found;
+use crate::admin::inspect::show;
 use crate::decision_log::causes::chain;
 use crate::decision_log::{ListPage, StoredState, StoredTransaction};
 use crate::error::ServiceError;

@@ -10,14 +10,14 @@ use pactum_proto::v1::{self, BranchVerdict, Concern, WaitingKind};
 use pactum_timers::coordinator::{ORDINARY_DOUBT, STUCK_AFTER};
 
 use super::in_doubt::InDoubt;
-use super::kind::{self, LOG, plain_name};
 use super::list::{Findings, causes};
-use super::note::{Cluster, Driven};
 use super::words::{self, Held};
-use crate::admin::branches::Answer;
+use crate::admin::inspect::branches::Answer;
 use crate::decision_log::StoredHeuristic;
-use crate::examine::Silent;
+use crate::examiner::Silent;
 use crate::lifecycle::LogFacts;
+use crate::status::kind::{self, LOG, plain_name};
+use crate::status::note::{Cluster, Driven};
 
 /// What a look has found.
 #[derive(Debug, Default)]

@@ -10,9 +10,9 @@ use pactum_core::id::Gid;
 use pactum_proto::advice::{self, Act, Step};
 use pactum_proto::v1::{self, Concern, WaitingKind};
 
-use super::kind::{self, Kind, LOG, time};
-use super::note::Cluster;
 use super::{onsets, vanished};
+use crate::status::kind::{self, Kind, LOG, time};
+use crate::status::note::Cluster;
 
 /// The maximum number of transactions that a problem lists.
 const TRANSACTIONS_MAX: usize = 1000;
@@ -152,7 +152,7 @@ pub(crate) fn list(findings: &Findings, cluster: &Cluster) -> List {
 /// problem of its own, unless it is so young that its wait is normal.
 fn add_transaction(problems: &mut Problems, one: &v1::Waiting, name: &str) {
     let resource = one.resources.first().map_or("unknown", String::as_str);
-    let started = |problem| v1::Problem { since: Some(causes::began(one).into()), ..problem };
+    let started = |problem| v1::Problem { since: Some(kind::began(one).into()), ..problem };
 
     let (explained_by, own) = if one.kind() == WaitingKind::Heuristic {
         (None, Some(started(kind::HEURISTIC.at(resource, &one.text))))

@@ -7,8 +7,8 @@ use std::time::{Duration, SystemTime};
 use pactum_proto::v1;
 use pactum_timers::coordinator::STUCK_AFTER;
 
-use super::kind::{UNANSWERED, time};
-use super::note::Cluster;
+use crate::status::kind::{UNANSWERED, time};
+use crate::status::note::Cluster;
 
 /// For how long the latest list of problems is taken to be current. This is longer than the usual interval between two
 /// scrapes of the metrics.

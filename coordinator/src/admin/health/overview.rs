@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pactum_proto::v1;
 
-use super::kind::time;
-use super::note::Cluster;
 use super::vanished;
+use crate::status::kind::time;
+use crate::status::note::Cluster;
 
 /// The maximum number of groups of aborts that are shown.
 const ABORT_GROUPS_MAX: usize = 64;

@@ -11,9 +11,9 @@ use pactum_proto::v1;
 use pactum_timers::coordinator::{VANISHED_AFTER, VANISHED_KEPT};
 use prost::Message as _;
 
-use super::kind::{PROCESS_VANISHED, time};
-use super::note::{Cluster, NodeNote, Read, VANISHED, Vanished};
 use crate::decision_log::notes::NoteChanges;
+use crate::status::kind::{PROCESS_VANISHED, time};
+use crate::status::note::{Cluster, NodeNote, Read, VANISHED, Vanished};
 
 /// The maximum number of vanished processes that are stored.
 const VANISHED_MAX: usize = 1000;
@@ -132,7 +132,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::admin::health::note::Attached;
+    use crate::status::note::Attached;
 
     fn gone(name: &str, resource: &str, copies: u64) -> Vanished {
         let node = v1::Node { name: name.to_owned(), ..v1::Node::default() };

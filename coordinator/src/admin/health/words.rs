@@ -7,7 +7,7 @@ use pactum_core::id::Gid;
 use pactum_proto::{advice, v1};
 use v1::BranchVerdict;
 
-use super::super::blocked::Blocked;
+use crate::admin::inspect::blocked::Blocked;
 use crate::decision_log::{ServerState, waits_for_release};
 
 pub(super) const LOG_HISTORY_NEXT: &str = "if this log is a copy for tests, run `pactum log fork`; otherwise look for the \

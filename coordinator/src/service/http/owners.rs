@@ -33,11 +33,11 @@ use tonic::{Request, Status};
 
 use crate::access::caller::Caller;
 use crate::config::Config;
-use crate::connection::Peer;
 use crate::decision_log::DecisionLog;
 use crate::decision_log::causes::chain;
 use crate::error::ServiceError;
-use crate::seldom::Seldom;
+use crate::rate_limit::Seldom;
+use crate::serve::connection::Peer;
 use crate::service::transactions::Transactions;
 
 /// The pause between two attempts to reach an owner.

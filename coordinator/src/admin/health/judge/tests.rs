@@ -3,8 +3,8 @@
 use pactum_core::id::ResourceName;
 
 use super::super::list;
-use super::super::note::Attached;
 use super::*;
+use crate::status::note::Attached;
 use crate::wire::Examined;
 
 fn id(number: u8) -> v1::TransactionId {

@@ -1,14 +1,13 @@
 //! Collects the causes of problems. `list.rs` then assigns the waiting transactions to them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, SystemTime};
 
 use pactum_proto::advice;
 use pactum_proto::v1::{self, Concern, ReportKind};
 
 use super::Findings;
-use crate::admin::health::kind::{self, Kind};
-use crate::admin::health::note::{Cluster, NodeNote};
+use crate::status::kind::{self, Kind, began};
+use crate::status::note::{Cluster, NodeNote};
 
 /// The kinds of problem that a coordinator can find only by asking a participant of the resource. So it finds them only
 /// for resources whose participants are connected to it.
@@ -125,10 +124,4 @@ pub(crate) fn absent(resource: &str) -> v1::Problem {
         next: format!("{step}. That works for PostgreSQL, MySQL and MariaDB"),
         ..kind::PARTICIPANT_ABSENT.at(resource, &cause)
     }
-}
-
-/// Returns when a transaction or other entry began to wait, or the current time if that is unknown.
-pub(crate) fn began(one: &v1::Waiting) -> SystemTime {
-    let age = one.age.and_then(|age| Duration::try_from(age).ok()).unwrap_or_default();
-    SystemTime::now().checked_sub(age).unwrap_or(SystemTime::UNIX_EPOCH)
 }

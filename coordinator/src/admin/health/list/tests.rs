@@ -1,5 +1,5 @@
 use super::*;
-use crate::admin::health::note::{Attached, NodeNote, Read, Vanished};
+use crate::status::note::{Attached, NodeNote, Read, Vanished};
 
 fn node(number: u8, resources: &[&str], observed: Vec<v1::Problem>) -> NodeNote {
     let attached = |resource: &&str| Attached {
