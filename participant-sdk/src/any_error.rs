@@ -2,13 +2,14 @@
 
 use crate::catch_up::CatchUpError;
 use crate::error::{BeginError, Certainty, CommitError, TransactionError};
-use crate::participant::EnlistError;
-#[cfg(feature = "journal")]
-use crate::resource::journal::ReserveError;
 #[cfg(feature = "outbox")]
-use crate::resource::postgres::idempotency::KeyError;
-use crate::resource::{BranchError, LeaseError};
+use crate::idempotency::KeyError;
+#[cfg(feature = "journal")]
+use crate::journal::ReserveError;
+use crate::locks::lease::LeaseError;
+use crate::participant::enlister::EnlistError;
 use crate::snapshot::SnapshotError;
+use crate::sql::errors::BranchError;
 
 /// Any error that a request can get from Pactum. Give your error enum one variant of this type, and name it in
 /// [`errors_into!`](crate::errors_into).

@@ -21,11 +21,11 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use pactum_core::id::{ResourceName, TransactionId};
 
-use crate::application::Pactum;
+use crate::client::Pactum;
 use crate::context::Context;
-use crate::resource::backlog::AsListing;
-pub use crate::resource::waiting::CatchUpError;
-use crate::resource::waiting::Wait;
+use crate::sql::backlog::AsListing;
+pub use crate::sql::waiting::CatchUpError;
+use crate::sql::waiting::Wait;
 
 /// A resource for PostgreSQL, MySQL or a [`Store`](crate::Store).
 pub trait Database: AsListing {}

@@ -16,6 +16,7 @@
 //! A spawned task does not inherit the context. Wrap its work in [`WithTransaction::with`] again.
 
 // `state` has the context itself, and lists its parts. Each part has a file, which alone can touch the part's fields.
+pub(crate) mod access;
 pub(crate) mod at_commit;
 pub(crate) mod borrows;
 pub(crate) mod branches;
@@ -23,22 +24,21 @@ pub(crate) mod calls;
 mod end;
 mod failure;
 mod handles;
-mod layer;
+pub(crate) mod layer;
 pub(crate) mod lessons;
 pub(crate) mod savepoint;
-mod state;
+pub(crate) mod state;
 pub(crate) mod tasks;
+pub(crate) mod victims;
 pub(crate) mod visibility;
-mod with;
+pub(crate) mod with;
 
 pub use pactum_proto::headers::{BRANCHES_MAX, CONTEXT_HEADER, ENLISTED_HEADER, HeaderError, TIME_LEFT_MAX};
 
-pub use self::layer::{
-    Client, ClientFuture, ClientService, ContextLayer, Server, ServerFuture, ServerService,
-};
-pub use self::state::Context;
-pub(crate) use self::state::usual_lock_time;
-pub use self::with::{InTransaction, WithTransaction};
+pub use self::layer::{Client, ClientFuture, ClientService, Server, ServerFuture, ServerService};
+pub(crate) use self::state::{Context, usual_lock_time};
+pub use self::with::InTransaction;
+pub(crate) use self::with::WithTransaction;
 
 #[cfg(test)]
 mod tests;

@@ -54,6 +54,7 @@ pub use pactum_coordinator::decision_log::postgres::Credentials;
 use pactum_coordinator::{
     Coordinator, InProcess, OpenLogError, ServeError, open_log_with, open_log_with_credentials,
 };
+use pactum_core::commit_order::CommitOrder;
 use pactum_guards::last_branch::LastBranches;
 use pactum_guards::panics::caught;
 use pactum_proto::v1;
@@ -66,8 +67,9 @@ use tokio::time::timeout;
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::application::{Builder, CommitOrder, Pactum, Tls};
+use crate::client::{Builder, Pactum};
 use crate::error::ConnectError;
+use crate::transport::endpoint::Tls;
 use crate::transport::here::{Answer, Calls, HERE, Opened, Services};
 
 impl Pactum {
@@ -196,7 +198,7 @@ impl Embedded {
 /// `tracing-opentelemetry`, or else to the global tracer provider. Needs the feature `opentelemetry`.
 #[cfg(feature = "opentelemetry")]
 pub fn tracer() -> pactum_coordinator::trace::Tracer {
-    crate::application::spans::recorded::tracer()
+    crate::client::spans::recorded::tracer()
 }
 
 /// The services of the coordinator that runs now. They are removed while none runs, so that nothing keeps the log open.

@@ -24,7 +24,7 @@ use crate::outcome::Outcome;
 pub enum Certainty {
     /// This request committed nothing, and it never will.
     DidNotHappen,
-    /// It may have committed, or may still commit. Ask with [`Pactum::outcome`](crate::Pactum::outcome).
+    /// It may have committed, or may still commit. Ask with [`Pactum::outcome`](crate::client::Pactum::outcome).
     MayHaveHappened,
     /// An answer broke the protocol, so nothing is known. Ask for the outcome, and report the error.
     ContractBroken,
@@ -108,7 +108,7 @@ impl fmt::Display for Unreachable {
 
 impl Error for Unreachable {}
 
-/// [`Pactum::connect_strict`](crate::Pactum::connect_strict) failed. Nothing is connected.
+/// [`Pactum::connect_strict`](crate::client::Pactum::connect_strict) failed. Nothing is connected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConnectError {
@@ -134,7 +134,7 @@ pub enum ConnectError {
     Unreachable(#[from] Unreachable),
 }
 
-/// [`Pactum::begin`](crate::Pactum::begin) failed. No transaction was begun.
+/// [`Pactum::begin`](crate::client::Pactum::begin) failed. No transaction was begun.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BeginError {
@@ -147,7 +147,7 @@ pub enum BeginError {
     /// No transaction id is left above the coordinator's floor. Its clock was once set very far ahead.
     #[error("no gid can be made above the coordinator's floor")]
     FloorTooHigh,
-    /// [`Pactum::shutdown`](crate::Pactum::shutdown) was called.
+    /// [`Pactum::shutdown`](crate::client::Pactum::shutdown) was called.
     #[error("this process is shutting down, and begins no transactions")]
     ShuttingDown,
     /// The new transaction would commit even if the transaction around it aborts.
@@ -155,7 +155,7 @@ pub enum BeginError {
         "a transaction is open already: take part in it with `participate`, or begin this one with `independent()`"
     )]
     Nested,
-    /// [`Pactum::participate`](crate::Pactum::participate) found no transaction.
+    /// [`Pactum::participate`](crate::client::Pactum::participate) found no transaction.
     #[error(
         "there is no transaction to join: call this inside `atomic`, with a `ContextLayer` on both client and server, \
          or pass one on by `.with(&tx)`"
@@ -166,12 +166,12 @@ pub enum BeginError {
 /// A commit or submit failed, or its outcome is not known.
 ///
 /// An abort is not among these. It is [`TransactionError::Aborted`], or [`Outcome::Aborted`] if you ask for the
-/// [`outcome`](crate::application::Commit::outcome).
+/// [`outcome`](crate::client::transaction::Commit::outcome).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CommitError {
     /// The transaction may have committed, or may still commit. The SDK asked until the grace period had
-    /// passed. Go on asking with [`Pactum::outcome`](crate::Pactum::outcome) and these branches.
+    /// passed. Go on asking with [`Pactum::outcome`](crate::client::Pactum::outcome) and these branches.
     #[error("the outcome of transaction {id} is unknown: {problem}")]
     Unknown {
         /// The transaction.
@@ -231,7 +231,7 @@ pub enum CommitError {
         /// What is wrong with the answer.
         problem: String,
     },
-    /// [`Pactum::shutdown`](crate::Pactum::shutdown) was called before the submit. Nothing was sent.
+    /// [`Pactum::shutdown`](crate::client::Pactum::shutdown) was called before the submit. Nothing was sent.
     #[error("this process is shutting down, and begins no transactions")]
     ShuttingDown,
 }
@@ -275,7 +275,7 @@ impl CommitError {
 /// An error type for closures. `?` converts any error into it.
 pub type BoxError = Box<dyn Error + Send + Sync>;
 
-/// An error whose sources can be read, so that [a closure runs again](crate::Pactum::atomic) after a
+/// An error whose sources can be read, so that [a closure runs again](crate::client::Pactum::atomic) after a
 /// conflict. The compiler infers `Kind`.
 ///
 /// It is implemented for each [`Error`], such as `tonic::Status`, for `anyhow::Error` and boxes, and for `StatusCode`,
@@ -332,7 +332,7 @@ pub trait FromTransactionError: From<TransactionError> {}
 #[diagnostic::do_not_recommend]
 impl<E: From<TransactionError>> FromTransactionError for E {}
 
-/// A [transaction](crate::Pactum::atomic) did not commit as requested.
+/// A [transaction](crate::client::Pactum::atomic) did not commit as requested.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TransactionError {
@@ -461,7 +461,7 @@ impl From<BeginError> for CommitError {
 }
 
 /// Whether a transaction that aborted for this reason may commit if its work is run again, in a new transaction.
-/// [`Pactum::atomic`](crate::Pactum::atomic) does that by itself.
+/// [`Pactum::atomic`](crate::client::Pactum::atomic) does that by itself.
 pub fn is_worth_repeating(reason: &AbortReason) -> bool {
     matches!(reason.kind, AbortKind::LockTimeout | AbortKind::OwnerEnded | AbortKind::LogRefused)
 }

@@ -86,51 +86,87 @@
 //!
 //! # Where to look
 //!
-//! * [`resource`] has MySQL and MariaDB (with the feature `mysql`), [drivers](resource::postgres::driver) other than sqlx, and
+//! * [`resource`] has MySQL and MariaDB (with the feature `mysql`), [drivers](sql::postgres::driver) other than sqlx, and
 //!   the four hooks of a [`Store`] of your own.
 //! * [`testing`] has a Pactum for the tests of your service.
 //! * The feature `outbox` adds messages and idempotency keys, and `journal` adds remote systems such as a payment provider.
 //! * With the feature `opentelemetry`, commits and aborts appear in the current trace.
 //! * Before migrations, wait for [`Pactum::recovered`]. At the end, [`Pactum::shutdown`] lets running commits finish.
 
-// `ARCHITECTURE.md` describes the layers of these modules.
-mod access;
+#![cfg_attr(
+    not(feature = "proxy"),
+    allow(dead_code, reason = "the databases have parts that only `proxy` calls")
+)]
+
+// The modules that do the work. `ARCHITECTURE.md` describes their layers.
 mod any_error;
+mod client;
+mod error;
+mod locks;
+#[cfg(feature = "mysql")]
+mod mysql;
+mod outcome;
+mod postgres;
+#[cfg(feature = "proxy")]
+mod proxy;
+mod sql;
+mod statuses;
+mod store;
+mod transport;
+
+// Each public item has one path: in one of these modules, or in the list below.
+#[doc(hidden)]
+pub mod __private;
 pub mod application;
 pub mod catch_up;
 pub mod context;
 #[cfg(feature = "embedded-lean")]
 pub mod embedded;
-pub mod error;
-mod give_way;
-pub mod id;
-mod members;
+#[cfg(feature = "outbox")]
+pub mod idempotency;
+#[cfg(feature = "journal")]
+pub mod journal;
 pub mod observe;
-mod outcome;
+#[cfg(feature = "outbox")]
+pub mod outbox;
 pub mod participant;
 pub mod resource;
-mod session;
-pub mod short_paths;
 pub mod snapshot;
-mod statuses;
 pub mod testing;
-mod transport;
+
+pub use pactum_core::commit_order::CommitOrder;
+pub use pactum_core::id::{
+    Branch, BranchId, Cluster, Gid, Incarnation, InstanceId, ResourceName, TransactionId,
+};
+pub use pactum_core::outcome::HeuristicOutcome;
+pub use pactum_core::vote::{AbortCause, AbortKind, AbortReason};
 
 pub use crate::any_error::PactumError;
-#[doc(inline)]
-pub use crate::application::Pactum;
-#[doc(inline)]
-pub use crate::context::{Context, ContextLayer};
-#[doc(inline)]
-pub use crate::error::{BoxError, Certainty, TransactionError};
-#[cfg(feature = "journal")]
-#[doc(inline)]
-pub use crate::resource::journal;
-#[cfg(feature = "outbox")]
-#[doc(inline)]
-pub use crate::resource::postgres::{idempotency, outbox};
-#[doc(inline)]
-pub use crate::resource::{PostgresResource, Store, StoreResource};
-// This takes one line of the front page. `doc(hidden)` would take these paths out of the interface that is checked.
-#[doc(no_inline)]
-pub use crate::short_paths::*;
+pub use crate::client::Pactum;
+pub use crate::client::transaction::Transaction;
+pub use crate::context::layer::ContextLayer;
+pub use crate::context::state::Context;
+pub use crate::context::with::WithTransaction;
+pub use crate::error::{
+    AbortError, AsError, BeginError, BoxError, Certainty, CommitError, ConnectError, FromTransactionError,
+    InvalidInput, OutcomeError, Refusal, TransactionError, Unreachable, is_worth_repeating,
+};
+pub use crate::locks::lease::{Lease, LeaseError};
+#[cfg(feature = "mysql")]
+pub use crate::mysql::{MysqlResource, branch::MysqlBranch};
+pub use crate::outcome::{Outcome, Standing};
+pub use crate::participant::lifecycle::Participant;
+pub use crate::participant::resource::Resource;
+pub use crate::postgres::PostgresResource;
+pub use crate::postgres::branch::borrowed::PostgresBranch;
+pub use crate::postgres::declared::statement::Statement;
+pub use crate::postgres::driver::error::SqlError;
+pub use crate::postgres::owned::options::SessionOptions;
+pub use crate::postgres::sessions::primary::follow_primary;
+pub use crate::sql::errors::BranchError;
+#[cfg(feature = "mysql")]
+pub use crate::sql::handle::MysqlHandle;
+pub use crate::sql::handle::PostgresHandle;
+pub use crate::store::{Store, StoreResource};
+pub use crate::transport::connector::Connector;
+pub use crate::transport::endpoint::Tls;

@@ -124,7 +124,7 @@ pub struct Observer {
 
 impl Observer {
     /// Calls `watch` at every step, from several tasks at once. It should return quickly, since the participant
-    /// waits for it. If it panics, the participant [fails](crate::Participant::failure).
+    /// waits for it. If it panics, the participant [fails](crate::participant::lifecycle::Participant::failure).
     pub fn new(watch: impl Fn(&Step) + Send + Sync + 'static) -> Self {
         Self { watch: Some(Arc::new(watch)) }
     }

@@ -72,7 +72,7 @@ pub(crate) fn of_lone_commit(reason: &AbortReason) -> Option<HeuristicOutcome> {
     }
 }
 
-/// The answer of [`Pactum::outcome`](crate::Pactum::outcome).
+/// The answer of [`Pactum::outcome`](crate::client::Pactum::outcome).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Standing {
     /// Decided.

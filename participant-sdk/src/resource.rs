@@ -14,63 +14,9 @@
 //! A hook may wait as long as it needs, but it must not block its thread: that delays other hooks. Run
 //! blocking or long computations in `tokio::task::spawn_blocking`.
 
-mod ages;
-pub(crate) mod backlog;
-mod branch;
-mod connections;
-mod database;
-mod delegate;
-mod ending;
-mod errors;
-#[cfg(feature = "executor")]
-mod executor;
-mod full_pool;
-mod handle;
-#[cfg(feature = "journal")]
-pub mod journal;
-#[cfg(feature = "executor")]
-mod kept_rows;
-#[doc(hidden)]
-pub mod lent;
-mod limits;
-mod lookup;
-mod losses;
 #[cfg(feature = "mysql")]
 pub mod mysql;
-mod operation;
-mod options;
-mod pool;
-mod pooler;
 pub mod postgres;
-mod register;
-mod sql;
-pub mod store;
-mod transaction_view;
-mod turn;
-pub(crate) mod waiting;
-mod waits;
-
-pub use self::errors::BranchError;
-pub(crate) use self::errors::{blame, is_conflict};
-#[cfg(feature = "mysql")]
-pub use self::handle::MysqlHandle;
-pub use self::handle::{Handle, HandleConnection, PostgresHandle};
-#[cfg(feature = "mysql")]
-pub use self::mysql::{MysqlBranch, MysqlResource};
-pub use self::operation::{NoVote, OperationFuture};
-pub use self::options::BeginOptions;
-pub use self::postgres::{
-    Lease, LeaseError, Parameter, PostgresBranch, PostgresResource, SessionOptions, SqlError, Statement,
-};
-pub use self::store::{Store, StoreResource};
-pub use self::transaction_view::TransactionView;
-pub use crate::session::examine::{
-    BLOCKED_SESSIONS_MAX, BlockedSession, BranchFinding, BranchPresence, BranchQuestion, OTHER_CLUSTERS_MAX,
-    OtherCluster, PreparedFindings,
-};
-pub use crate::session::resource::{
-    BranchContext, HookError, Prepared, PreparedBranch, Registration, Resource,
-};
 
 // Types that an implementation of `Resource` needs, so that it depends only on this crate.
 pub use pactum_core::coordinator::{Operation, RegisterAnswer};
@@ -78,3 +24,14 @@ pub use pactum_core::deadlock::{LockHolder, LockWait};
 pub use pactum_core::id::PreparedName;
 pub use pactum_core::outcome::BranchOutcome;
 pub use pactum_core::vote::Evidence;
+
+pub use crate::participant::examine::{
+    BLOCKED_SESSIONS_MAX, BlockedSession, BranchFinding, BranchPresence, BranchQuestion, OTHER_CLUSTERS_MAX,
+    OtherCluster, PreparedFindings,
+};
+pub use crate::participant::resource::{BranchContext, HookError, Prepared, PreparedBranch, Registration};
+pub use crate::postgres::declared::value::Parameter;
+pub use crate::sql::handle::{Handle, HandleConnection};
+pub use crate::sql::operation::{NoVote, OperationFuture};
+pub use crate::sql::options::BeginOptions;
+pub use crate::sql::transaction_view::TransactionView;

@@ -15,17 +15,15 @@
 //! a moment while the views are taken, and not while they are open. `docs/guides/snapshots.md` has the limits.
 
 pub(crate) mod gather;
-mod precedence;
+pub(crate) mod precedence;
+pub(crate) mod source;
 
-use std::any::Any;
 use std::fmt;
 
-use futures::future::BoxFuture;
 use pactum_core::id::ResourceName;
 
-#[doc(hidden)]
-pub use self::precedence::Precedence;
-use crate::error::{BoxError, Unreachable};
+use self::source::{AnyView, Source, Viewer};
+use crate::error::Unreachable;
 
 /// Why there is no consistent view. Nothing has changed.
 #[derive(Debug, thiserror::Error)]
@@ -62,42 +60,6 @@ impl SnapshotError {
     pub(crate) fn of(resource: &ResourceName, problem: impl fmt::Display) -> Self {
         Self::Database { resource: resource.clone(), problem: problem.to_string() }
     }
-}
-
-/// A session on one database, as [`Pactum::snapshot`](crate::Pactum::snapshot) uses it. Both steps may come several times.
-#[doc(hidden)]
-pub trait Viewer: Send {
-    fn resource(&self) -> &ResourceName;
-
-    /// The names of the prepared branches. A standby must fail.
-    fn list(&mut self) -> BoxFuture<'_, Result<Vec<String>, BoxError>>;
-
-    /// Takes a snapshot, in the place of an earlier one.
-    fn take(&mut self) -> BoxFuture<'_, Result<(), BoxError>>;
-}
-
-/// The view of a [`Source`], whatever its type is.
-#[doc(hidden)]
-#[derive(Debug)]
-pub struct AnyView(pub Box<dyn Any + Send>);
-
-/// One database with its pool.
-#[doc(hidden)]
-pub trait Source: Sync {
-    /// The same for all clones of a resource.
-    fn address(&self) -> usize;
-
-    /// Gets a session. The future may be dropped.
-    fn open(&self) -> BoxFuture<'_, Result<AnyView, SnapshotError>>;
-
-    /// Holds back the writers that share its pool, if there are any.
-    fn grant(&self, _precedence: &Precedence) {}
-}
-
-/// [`Databases::views`] of a single database.
-#[doc(hidden)]
-pub fn next_view<V: Any>(opened: &mut dyn Iterator<Item = AnyView>) -> V {
-    *opened.next().and_then(|view| view.0.downcast::<V>().ok()).expect("each source has opened its own view")
 }
 
 /// What a snapshot can be taken of: references to resources for PostgreSQL and MySQL, in a tuple, an array or a `Vec`.

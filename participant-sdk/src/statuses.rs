@@ -7,10 +7,10 @@ use tonic::{Code, Status};
 
 use crate::catch_up::CatchUpError;
 use crate::error::{BeginError, Certainty, TransactionError};
-use crate::participant::EnlistError;
-use crate::resource::BranchError;
 #[cfg(feature = "outbox")]
-use crate::resource::postgres::idempotency::KeyError;
+use crate::idempotency::KeyError;
+use crate::participant::enlister::EnlistError;
+use crate::sql::errors::BranchError;
 
 /// Clients and proxies repeat a request after this status, so it is only for errors without effect.
 const UNAVAILABLE: (Code, StatusCode) = (Code::Unavailable, StatusCode::SERVICE_UNAVAILABLE);

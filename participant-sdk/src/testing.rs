@@ -36,10 +36,16 @@ pub use self::contract::{ContractBroken, contract};
 #[cfg(feature = "embedded-lean")]
 pub use self::service::start_strict;
 pub use self::store::{StoreFault, check_store};
-pub use crate::application::faults::{Fault, Faults};
-use crate::resource::{BeginOptions, BranchContext, BranchError, PostgresBranch, PostgresResource, Resource};
+pub use crate::client::faults::{Fault, Faults};
 #[cfg(feature = "mysql")]
-use crate::resource::{MysqlBranch, MysqlResource};
+use crate::mysql::MysqlResource;
+#[cfg(feature = "mysql")]
+use crate::mysql::branch::MysqlBranch;
+use crate::participant::resource::{BranchContext, Resource};
+use crate::postgres::PostgresResource;
+use crate::postgres::branch::borrowed::PostgresBranch;
+use crate::sql::errors::BranchError;
+use crate::sql::options::BeginOptions;
 
 /// Tells the contract tests how to change something in a resource, and how to see the change.
 pub trait Fixture: Sync {
@@ -145,13 +151,13 @@ pub async fn begin_mysql(
 /// Reserves in a branch without a coordinator. The resource's hooks then end it.
 ///
 /// # Errors
-/// As [`Journaled::reserve`](crate::resource::journal::Journaled::reserve).
+/// As [`Journaled::reserve`](crate::journal::Journaled::reserve).
 #[cfg(feature = "journal")]
 pub async fn reserve<Request, Receipt>(
-    resource: &crate::resource::journal::Journaled<Request, Receipt>,
+    resource: &crate::journal::Journaled<Request, Receipt>,
     branch: &BranchContext,
     request: Request,
-) -> Result<(), crate::resource::journal::ReserveError>
+) -> Result<(), crate::journal::ReserveError>
 where
     Request: serde::Serialize + serde::de::DeserializeOwned + 'static,
     Receipt: serde::Serialize + serde::de::DeserializeOwned + 'static,

@@ -4,4 +4,5 @@ pub(crate) mod ask_any;
 pub(crate) mod connector;
 pub(crate) mod endpoint;
 pub(crate) mod here;
+pub(crate) mod members;
 pub(crate) mod patience;

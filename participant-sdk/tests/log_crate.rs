@@ -5,9 +5,8 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use pactum::Cluster;
-use pactum::resource::{BeginOptions, PostgresResource, Prepared, Resource};
-use pactum::testing;
+use pactum::resource::{BeginOptions, Prepared};
+use pactum::{Cluster, PostgresResource, Resource, testing};
 use pactum_core::outcome::BranchOutcome;
 use pactum_postgres_server::PostgresServer;
 use sqlx::PgPool;

@@ -20,8 +20,8 @@ mod stop;
 
 use std::time::Duration;
 
-use pactum::participant::{Participant, ParticipantBuilder, SessionStatus};
-use pactum::{BranchId, Context, Gid, Incarnation, TransactionId};
+use pactum::participant::{ParticipantBuilder, SessionStatus};
+use pactum::{BranchId, Context, Gid, Incarnation, Participant, TransactionId};
 use pactum_core::id::{Cluster, PreparedName};
 use pactum_proto::v1;
 use pactum_proto::v1::vote::Vote;

@@ -1,7 +1,7 @@
-"""Checks that the modules of the SDK depend in one direction. ARCHITECTURE.md describes the layers.
+"""Checks that the modules of the SDK and the coordinator depend in one direction. ARCHITECTURE.md describes the layers.
 
-A module may name only itself and the modules before it in `ORDER`. It may not use a re-export of the crate's root, such
-as `crate::Pactum`, since that hides which module it needs. Comments, and tests inside a source file, do not count.
+A module of the SDK may name only those at or before its place in `ORDER`. It may not use a re-export of the crate's
+root, such as `crate::Pactum`, since that hides which module it needs. Comments and tests do not count.
 """
 
 import sys
@@ -10,17 +10,19 @@ from pathlib import Path
 
 from circles import Module, paths, read, shipped_code
 
-SOURCE = Path("participant-sdk/src")
+SDK = Path("participant-sdk/src")
+COORDINATOR = Path("coordinator/src")
 
-#: The modules that `lib.rs` declares, from the bottom to the top.
+#: The modules that `lib.rs` declares, from the bottom to the top. Those in one string may use each other.
 LAYERS = {
-    "errors and ids": ["id", "outcome", "error"],
-    "context": ["context", "access", "give_way", "snapshot"],
-    "connections": ["transport", "members"],
-    "participant": ["observe", "session", "participant"],
-    "resources": ["resource"],
-    "application": ["application"],
-    "additions": ["catch_up", "any_error", "embedded", "statuses", "testing", "short_paths"],
+    "errors": ["outcome", "error"],
+    "context": ["context", "snapshot"],
+    "participant": ["transport", "observe", "participant"],
+    # An error of sqlx can come from either database, so `sql` asks both what it means.
+    "databases": ["sql postgres mysql"],
+    "features": ["proxy", "store", "journal", "locks", "outbox", "idempotency"],
+    "client": ["client"],
+    "additions": ["catch_up", "any_error", "embedded", "statuses", "testing", "application", "resource", "__private"],
 }
 ORDER = [module for layer in LAYERS.values() for module in layer]
 
@@ -35,12 +37,13 @@ def top_module(module: Module, path: str) -> str:
 def problems(sources: dict[Module, str], order: Sequence[str]) -> Iterator[str]:
     """Each path that leads up or through the root, and each module without a place."""
     present = {module[0] for module in sources if module}
-    for name in sorted(present ^ set(order)):
+    places = {name: place for place, names in enumerate(order) for name in names.split()}
+    for name in sorted(present ^ set(places)):
         yield f"{name} must be both a module of the SDK and in LAYERS of tests/runner/layers.py"
     for module, text in sorted(sources.items()):
-        if not module or module[0] not in order:
+        if not module or module[0] not in places:
             continue
-        above = order[order.index(module[0]) + 1 :]
+        above = {name for name, place in places.items() if place > places[module[0]]}
         for path in sorted(set(paths(shipped_code(text)))):
             needed = top_module(module, path)
             if needed in above:
@@ -50,5 +53,14 @@ def problems(sources: dict[Module, str], order: Sequence[str]) -> Iterator[str]:
                 yield f"{'::'.join(module)} uses {path} of the crate's root: name the item's module"
 
 
+def uses_of_admin(sources: dict[Module, str]) -> Iterator[str]:
+    """Each path from the coordinator's commit path into `admin`. Only `serve`, which starts both, may have one."""
+    for module, text in sorted(sources.items()):
+        if module and module[0] not in {"admin", "serve"}:
+            for path in sorted(set(paths(shipped_code(text)))):
+                if top_module(module, path) == "admin":
+                    yield f"{'::'.join(module)} of the coordinator uses {path}: move the item out of admin"
+
+
 if __name__ == "__main__":
-    sys.exit("\n".join(problems(read(SOURCE), ORDER)) or None)
+    sys.exit("\n".join([*problems(read(SDK), ORDER), *uses_of_admin(read(COORDINATOR))]) or None)

@@ -29,17 +29,17 @@ ALLOWED = {
     "coordinator/shared/guards/src/pooler.rs": 1,
     # They make pools that follow the primary, and take no connection from them.
     "coordinator/shared/guards/src/primary.rs": 3,
-    "participant-sdk/src/resource/postgres/sessions/primary.rs": 3,
+    "participant-sdk/src/postgres/sessions/primary.rs": 3,
     "coordinator/cli/src/command/branch/postgres.rs": 1,
     # Such a pool, for statements that leave nothing in a session.
     "coordinator/cli/src/command/outbox.rs": 1,
     # A resource must run the hooks of the service's pool. It calls the module's check, and uses its limits.
     # Three of these are calls of its own method.
-    "participant-sdk/src/resource/connections.rs": 6,
+    "participant-sdk/src/sql/connections.rs": 6,
     # A login that only shows whether the server answers, and runs no statement.
-    "participant-sdk/src/resource/connections/ping.rs": 1,
+    "participant-sdk/src/sql/connections/ping.rs": 1,
     # Copies of the service's pool, for the service's own statements.
-    "participant-sdk/src/resource/postgres/declared/pool_hooks.rs": 2,
+    "participant-sdk/src/postgres/declared/pool_hooks.rs": 2,
 }
 
 _CONNECTS = re.compile(

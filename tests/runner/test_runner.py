@@ -267,6 +267,12 @@ class Runner(unittest.TestCase):
         self.assertFalse(problems("use crate::low::Low; use crate::middle::A; use super::high::B; use std::high;"))
         self.assertIn("high must be", problems("", ["low", "middle"]))
         self.assertIn("gone must be", problems("", ["low", "middle", "high", "gone"]))
+        self.assertFalse(problems("use crate::high::High;", ["low", "middle high"]))
+
+    def test_the_commit_path_may_not_use_admin(self):
+        code = "use crate::admin::Admin;"
+        self.assertTrue(list(layers.uses_of_admin({("shard", "part"): code})))
+        self.assertFalse(list(layers.uses_of_admin({("serve",): code, ("admin", "part"): code})))
 
     def test_another_way_to_connect_fails(self):
         for code in (

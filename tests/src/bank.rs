@@ -6,9 +6,8 @@
 use std::future::Future;
 use std::sync::Arc;
 
-use pactum::context::Context;
-use pactum::participant::Participant;
-use pactum::resource::{BeginOptions, NoVote, PostgresBranch, PostgresResource};
+use pactum::resource::{BeginOptions, NoVote};
+use pactum::{Context, Participant, PostgresBranch, PostgresResource};
 use pactum_test_kit::Sql as _;
 use pactum_test_kit::postgres::{self, PostgresServer};
 use pactum_test_kit::wait::until_eq;

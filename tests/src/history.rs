@@ -5,9 +5,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use pactum::application::Standing;
-use pactum::error::Certainty;
-use pactum::{Branch, Outcome, Pactum, TransactionId};
+use pactum::{Branch, Certainty, Outcome, Pactum, Standing, TransactionId};
 use pactum_test_kit::wait::until;
 
 use crate::bank::{ACCOUNTS, Books, Entry, OPENING, Teller};

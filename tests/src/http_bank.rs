@@ -6,8 +6,7 @@ use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::routing::post;
 use axum::{Extension, Router};
-use pactum::context::{Context, ContextLayer};
-use pactum::resource::PostgresResource;
+use pactum::{Context, ContextLayer, PostgresResource};
 use tokio::net::TcpListener;
 
 use crate::bank::{self, Entry};

@@ -8,7 +8,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use http::{HeaderMap, HeaderValue};
-use pactum::context::{Context, ENLISTED_HEADER};
+use pactum::Context;
+use pactum::context::ENLISTED_HEADER;
 use pactum_process::{Child, Port, Signal};
 use pactum_test_kit::postgres;
 use pactum_test_kit::wait::{SOON, until};

@@ -8,18 +8,15 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
-use pactum::context::Context;
-use pactum::participant::{Participant, SessionState, SessionStatus};
-use pactum::resource::PostgresResource;
-use pactum::{BoxError, Pactum};
+use pactum::participant::{SessionState, SessionStatus};
+use pactum::{BoxError, Context, Pactum, Participant, PostgresResource};
 use pactum_coordinator::{Coordinator, Listeners, open_log};
 use pactum_process::{Signal, go_on, halt};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::bank::{self, Entry};
-use crate::cluster;
-use crate::http_bank;
+use crate::{cluster, http_bank};
 
 /// The parent writes this to continue a process that has stopped itself.
 pub(crate) const GO_ON: &str = "g";

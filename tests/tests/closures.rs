@@ -1,16 +1,17 @@
 //! The closures that a new user writes: each compiles, also where its future must be `Send`, and does what it says.
 
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::{Request, StatusCode};
 use axum::routing::post;
-use pactum::error::AsError;
-use pactum::resource::BranchError;
 use pactum::testing::{self, Fault, Faults};
-use pactum::{BoxError, Certainty, Context, Pactum, PostgresResource, TransactionError};
+use pactum::{
+    AsError, BoxError, BranchError, Certainty, Context, Pactum, PostgresResource, TransactionError,
+};
 use pactum_tests::bank::{Entry, apply};
 use tower::ServiceExt as _;
 

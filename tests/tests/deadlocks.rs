@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
 use pactum::application::Submit;
-use pactum::resource::Statement;
-use pactum::{AbortReason, BoxError, Context, Outcome, Pactum, PostgresResource, Transaction};
+use pactum::{AbortReason, BoxError, Context, Outcome, Pactum, PostgresResource, Statement, Transaction};
 use pactum_test_kit::proxy::{Cut, Direction, Inspector, Proxy, contains};
 use pactum_test_kit::wait::until;
 use pactum_test_kit::{assert_fails, postgres};

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
-use pactum::participant::{Participant, SessionStatus};
-use pactum::{Outcome, Pactum, Tls};
+use pactum::participant::SessionStatus;
+use pactum::{Outcome, Pactum, Participant, Tls};
 use pactum_coordinator::Config;
 use pactum_test_kit::postgres;
 use pactum_test_kit::wait::until;

@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use pactum::application::Standing;
+use pactum::Standing;
 use pactum_coordinator::decision_log::{LogEventKind, LogStatus, Release};
 use pactum_postgres_server::PostgresServer;
-use pactum_test_kit::Proxy;
-use pactum_test_kit::postgres;
 use pactum_test_kit::wait::until;
+use pactum_test_kit::{Proxy, postgres};
 use pactum_tests::bank::Entry;
 use pactum_tests::cluster::{Cluster, config};
 use pactum_tests::history::{Told, Transfer, definite_outcome, transfer_within};

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use pactum::application::Standing;
-use pactum_test_kit::Sql as _;
-use pactum_test_kit::postgres;
+use pactum::Standing;
 use pactum_test_kit::wait::{until, until_eq};
+use pactum_test_kit::{Sql as _, postgres};
 use pactum_tests::cluster::Cluster;
 use pactum_tests::history::{TIMEOUT, Told, Transfer, definite_outcome, transfer_within};
 use sqlx::PgPool;

@@ -2,12 +2,10 @@
 
 use std::time::Duration;
 
-use pactum::Pactum;
-use pactum::error::Certainty;
+use pactum::{Certainty, Pactum};
 use pactum_proto::v1;
 use pactum_proto::v1::transactions_service_client::TransactionsServiceClient;
-use pactum_test_kit::postgres;
-use pactum_test_kit::{Cut, Proxy};
+use pactum_test_kit::{Cut, Proxy, postgres};
 use pactum_tests::bank::Entry;
 use pactum_tests::history::{TIMEOUT, Told, Transfer, definite_outcome};
 use pactum_tests::process::{At, coordinator};

@@ -4,12 +4,9 @@
 
 use std::time::Duration;
 
-use pactum::resource::MysqlResource;
-use pactum::{BoxError, Context, Outcome, Pactum, PostgresResource};
+use pactum::{BoxError, Context, MysqlResource, Outcome, Pactum, PostgresResource};
 use pactum_postgres_server::MysqlKind;
-use pactum_test_kit::Sql as _;
-use pactum_test_kit::mysql;
-use pactum_test_kit::postgres;
+use pactum_test_kit::{Sql as _, mysql, postgres};
 use pactum_tests::cluster::Cluster;
 use sqlx::{MySqlPool, PgPool};
 use tokio::time::timeout;

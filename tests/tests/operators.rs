@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use pactum::HeuristicOutcome;
-use pactum::participant::Participant;
 use pactum::resource::BranchOutcome;
+use pactum::{HeuristicOutcome, Participant};
 use pactum_proto::v1;
 use pactum_proto::v1::act::Act;
 use pactum_proto::v1::admin_service_client::AdminServiceClient;

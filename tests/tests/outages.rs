@@ -9,8 +9,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use pactum::application::AbortCause;
-use pactum::{Certainty, Context, Pactum, PostgresResource, TransactionError};
+use pactum::{AbortCause, Certainty, Context, Pactum, PostgresResource, TransactionError};
 use pactum_coordinator::Config;
 use pactum_coordinator::observe::{Observer, Step};
 use pactum_gateway::{Database, Gateway};

@@ -4,9 +4,7 @@
 //! Each test transfers money from bank `a` to bank `b`, and `b` is the database that loses changes. A *hazard* is the
 //! report that a branch's outcome is unknown. Ids such as D7 are rows of `docs/evidence/failures.md`.
 
-use pactum::HeuristicOutcome;
-use pactum::application::Standing;
-use pactum::participant::Participant;
+use pactum::{HeuristicOutcome, Participant, Standing};
 use pactum_core::id::Gid;
 use pactum_postgres_server::{DataCopy, PostgresServer, Restored};
 use pactum_test_kit::postgres;

@@ -7,8 +7,7 @@
 mod banks;
 mod memory;
 
-use pactum::application::Standing;
-use pactum::{HeuristicOutcome, Pactum, Tls, TransactionId};
+use pactum::{HeuristicOutcome, Pactum, Standing, Tls, TransactionId};
 use pactum_coordinator::decision_log::{ListPage, StoredTransaction};
 use pactum_postgres_server::PostgresServer;
 use pactum_proto::v1;

@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use pactum::participant::Participant;
+use pactum::Participant;
 use pactum_proto::v1;
 use pactum_proto::v1::transactions_service_client::TransactionsServiceClient;
-use pactum_test_kit::Sql as _;
-use pactum_test_kit::postgres;
 use pactum_test_kit::wait::{until, until_eq};
+use pactum_test_kit::{Sql as _, postgres};
 use pactum_tests::bank::{self, Books, Entry};
 use pactum_tests::cluster::new_log;
 use pactum_tests::history::{TIMEOUT, Told, definite_outcome, fresh_key, transfer};
@@ -103,7 +102,7 @@ async fn a_scan_during_the_votes_aborts_no_transaction() {
     let options = (*b.books.pool().connect_options()).clone();
     let pool = sqlx::postgres::PgPoolOptions::new().max_connections(4).connect_lazy_with(options);
     let scanning = Participant::builder_strict([cluster.coordinator.public_url()])
-        .resource(pactum::resource::PostgresResource::new("bank-b", pool).unwrap())
+        .resource(pactum::PostgresResource::new("bank-b", pool).unwrap())
         .scan_interval(Duration::from_millis(5))
         .start()
         .await

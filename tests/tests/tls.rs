@@ -1,7 +1,6 @@
 //! TLS between applications, participants and coordinators: who is accepted, and the errors for wrong settings.
 
-use pactum::participant::Participant;
-use pactum::{Pactum, Tls};
+use pactum::{Pactum, Participant, Tls};
 use pactum_coordinator::config::Tls as Served;
 use pactum_test_kit::postgres;
 use pactum_test_kit::wait::until;

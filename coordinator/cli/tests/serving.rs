@@ -2,9 +2,9 @@
 
 use std::net::TcpListener;
 
-use pactum::participant::{Enlister, Participant};
-use pactum::resource::{BranchContext, HookError, Prepared, PreparedBranch, Registration, Resource};
-use pactum::{AbortReason, BranchId, Cluster, Pactum, ResourceName};
+use pactum::participant::Enlister;
+use pactum::resource::{BranchContext, HookError, Prepared, PreparedBranch, Registration};
+use pactum::{AbortReason, BranchId, Cluster, Pactum, Participant, Resource, ResourceName};
 use pactum_core::coordinator::Operation;
 use pactum_core::outcome::BranchOutcome;
 use pactum_core::vote::Evidence;

@@ -11,10 +11,11 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use pactum::participant::{EnlistError, Enlister};
 use pactum::resource::{
     BranchContext, BranchOutcome, Evidence, HookError, Operation, Prepared, PreparedBranch, PreparedName,
-    Registration, Resource,
+    Registration,
 };
 use pactum::{
-    AbortKind, AbortReason, BranchId, Cluster, Context, HeuristicOutcome, ResourceName, TransactionId,
+    AbortKind, AbortReason, BranchId, Cluster, Context, HeuristicOutcome, Resource, ResourceName,
+    TransactionId,
 };
 
 use super::store::{End, Freeze, Publication, StageError, Staged, Store};

@@ -4,11 +4,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use pactum::application::{Outcome, Standing};
 use pactum::context::ClientService;
-use pactum::error::CommitError;
-use pactum::id::{Branch, TransactionId};
-use pactum::{Certainty, ContextLayer, Pactum, TransactionError};
+use pactum::{
+    Branch, Certainty, CommitError, ContextLayer, Outcome, Pactum, Standing, TransactionError, TransactionId,
+};
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};

@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use pactum::catch_up::CatchUp;
-use pactum::resource::Resource as _;
-use pactum::{Context, TransactionId};
+use pactum::{Context, Resource as _, TransactionId};
 use pactum_timers::sdk::CATCH_UP;
 use tokio::time::{Instant, sleep};
 

@@ -3,9 +3,9 @@
 pub(crate) mod mysql;
 pub(crate) mod postgres;
 
+use pactum::__private::AnyLent;
 use pactum::Resource as _;
 use pactum::participant::StartError;
-use pactum::resource::lent::AnyLent;
 use pactum_timers::gateway::FIRST_ANSWER_WITHIN;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;

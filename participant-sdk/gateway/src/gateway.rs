@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::{OptionFuture, join_all, select};
+use pactum::__private::Servers;
 use pactum::participant::StartError;
-use pactum::resource::postgres::Servers;
 use pactum::{Pactum, Participant};
 use pactum_guards::panics::on_panic;
 use pactum_timers::gateway::{ASK_EVERY, ATTACH_WITHIN, FIRST_LOOK_WITHIN, LOOK_EVERY, RECOVER_WITHIN};

@@ -2,11 +2,9 @@
 
 use std::error::Error;
 
-use pactum::error::is_worth_repeating;
 use pactum::participant::EnlistError;
-use pactum::resource::BranchError;
 use pactum::snapshot::SnapshotError;
-use pactum::{AbortReason, BeginError, OutcomeError, SqlError};
+use pactum::{AbortReason, BeginError, BranchError, OutcomeError, SqlError, is_worth_repeating};
 use pactum_core::id::{Gid, ResourceName};
 use pactum_core::outage::describe_lock;
 use pactum_proto::error::ErrorCode;

@@ -17,8 +17,8 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::OptionFuture;
+use pactum::__private::{Enlistment, JoinError, Joining};
 use pactum::application::Commit;
-use pactum::resource::lent::{Enlistment, JoinError, Joining};
 use pactum::{AbortReason, Certainty, Context, Outcome, Transaction};
 use pactum_proto::v1::FailureKind;
 use pactum_timers::gateway::{CLEAR_WITHIN, REASON_WITHIN};

@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use pactum::__private::Servers;
 use pactum::observe::Observer;
-use pactum::resource::postgres::Servers;
 use pactum::{Pactum, Participant, TransactionId};
 use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_proto::v1::FailureKind;

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use pactum::resource::postgres::list_prepared;
-use pactum::snapshot::{AnyView, Databases, SnapshotError, Source, Viewer, next_view};
+use pactum::__private::{AnyView, Source, Viewer, list_prepared, next_view};
+use pactum::snapshot::{Databases, SnapshotError};
 use pactum::{BoxError, Resource as _, ResourceName};
 use pactum_proto::limits::BRANCHES_MAX;
 

@@ -92,7 +92,7 @@ def held_commits(database: Database) -> Iterator[Callable[[str], None]]:
 
 def test_the_tables_and_their_guard_are_those_of_rust() -> None:
     root = Path(__file__).parents[3]
-    assert _markers.TABLES in (root / "participant-sdk/src/resource/postgres/branch/marker.rs").read_text()
+    assert _markers.TABLES in (root / "participant-sdk/src/postgres/branch/marker.rs").read_text()
     guard = Path(_markers.__file__).with_name("publications.sql")
     assert guard.read_text() == (root / "coordinator/shared/guards/src/publications.sql").read_text()
 

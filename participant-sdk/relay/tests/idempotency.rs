@@ -222,9 +222,7 @@ async fn installing_again_mends_the_released_functions_and_keeps_their_keys() {
     shop.pool.run(RELEASED).await;
     let first = order(&shop, key("a")).await.unwrap();
     let guest = "CREATE ROLE no_owner; GRANT USAGE ON SCHEMA pactum_participant TO no_owner; SET LOCAL ROLE no_owner;";
-    shop.pool
-        .run(&format!("{guest}{}", include_str!("../../src/resource/postgres/tables/idempotency.sql")))
-        .await;
+    shop.pool.run(&format!("{guest}{}", include_str!("../../src/idempotency/install.sql"))).await;
     let (commits, searches) = commits_and_searches(&shop, 10).await;
     assert!(commits < 4 && searches >= 100, "{commits} {searches}");
 

@@ -36,7 +36,7 @@ const ERROR: HeaderName = HeaderName::from_static("pactum-error");
 /// Passes transactions along with calls. See the [module](super)'s documentation.
 ///
 /// ```
-/// # use pactum::context::ContextLayer;
+/// # use pactum::ContextLayer;
 /// # fn layers<C>(channel: C, router: axum::Router) -> (impl Sized, axum::Router) {
 /// use tower::Layer as _;
 /// let client = ContextLayer::client().layer(channel); // BankClient::new(client)

@@ -80,7 +80,7 @@ pub(super) struct Parts {
 impl Context {
     /// Makes a context from a transaction's id and the time left (at most [`TIME_LEFT_MAX`]), for tests and
     /// for protocols of your own. Usually an application calls
-    /// [`Transaction::context`](crate::Transaction::context), and a service gets its context from
+    /// [`Transaction::context`](crate::client::transaction::Transaction::context), and a service gets its context from
     /// [`ContextLayer::server`](super::ContextLayer::server).
     pub fn new(id: TransactionId, time_left: Duration) -> Self {
         Self::with_traceparent(id, time_left, None)

@@ -38,7 +38,7 @@ pub(crate) fn note_use_on_thread() {
 
 #[derive(Debug, Default)]
 pub(super) struct RunningWork {
-    /// Closures that have [joined](crate::Pactum::participate) the transaction and still run.
+    /// Closures that have [joined](crate::client::Pactum::participate) the transaction and still run.
     joined: usize,
     /// The futures of `with` that have not ended.
     scopes: Vec<u64>,

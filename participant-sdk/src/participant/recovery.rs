@@ -1,5 +1,9 @@
 //! Waits until the branches that a crash has left are finished. The scans and the coordinators do that work.
 
+pub(crate) mod forgetting;
+pub(super) mod inquiries;
+pub(crate) mod scan;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,10 +15,10 @@ use pactum_core::participant::BranchKey;
 use pactum_timers::sdk::{OTHER_LOGS_LOOK, STALLED_LOOK};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::Enlister;
-use crate::session::erased::DynResource;
-use crate::session::resource::HookError;
-use crate::session::{Shared, scan};
+use super::enlister::Enlister;
+use super::erased::DynResource;
+use super::resource::HookError;
+use super::state::Shared;
 
 /// The pause between two lists of prepared branches.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);

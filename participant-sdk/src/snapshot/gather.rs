@@ -19,7 +19,9 @@ use futures::{FutureExt as _, StreamExt as _};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::{AnyView, Precedence, SnapshotError, Source};
+use super::SnapshotError;
+use super::precedence::Precedence;
+use super::source::{AnyView, Source};
 
 /// For how many milliseconds each round keeps connections while it waits for the others. The short rounds hardly delay a writer
 /// that needs one of them. The long ones are for pools that all have long queues.

@@ -12,7 +12,7 @@ use pactum_core::outcome::{BranchOutcome, HeuristicOutcome};
 use pactum_core::vote::Evidence;
 
 use super::{Fixture, branch_context};
-use crate::resource::{BranchContext, Prepared, PreparedBranch, Resource};
+use crate::participant::resource::{BranchContext, Prepared, PreparedBranch, Resource};
 
 /// Long enough for each rule on a slow machine.
 const TIME_LEFT: Duration = Duration::from_mins(1);

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::application::Pactum;
-use crate::application::faults::Faults;
+use crate::client::Pactum;
+use crate::client::faults::Faults;
 use crate::embedded::EmbeddedError;
 
 /// Starts a [`Pactum`] for a test, and returns it with the means to make its commits fail.

@@ -17,8 +17,8 @@ use tokio::time::timeout;
 use super::branch_context;
 use super::steps::run_steps;
 use crate::error::BoxError;
-use crate::resource::Store;
-use crate::resource::store::ids::id_of;
+use crate::store::Store;
+use crate::store::ids::id_of;
 
 /// The test interrupts a commit at each of its await points in turn, up to this many.
 const STEPS_MAX: usize = 24;

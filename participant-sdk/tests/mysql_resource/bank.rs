@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use pactum::Cluster;
-use pactum::resource::{BeginOptions, BranchContext, MysqlBranch, MysqlResource, Resource as _};
-use pactum::testing;
+use pactum::resource::{BeginOptions, BranchContext};
+use pactum::{Cluster, MysqlBranch, MysqlResource, Resource as _, testing};
 use pactum_core::vote::Evidence;
 use pactum_postgres_server::{MysqlKind, MysqlServer};
 pub(crate) use pactum_test_kit::mysql::shared as server;

@@ -1,6 +1,6 @@
 //! What a participant checks before it promises anything.
 
-use pactum::resource::{MysqlResource, Resource as _};
+use pactum::{MysqlResource, Resource as _};
 use pactum_core::coordinator::Operation;
 use pactum_core::vote::AbortCause;
 use pactum_postgres_server::MysqlKind;

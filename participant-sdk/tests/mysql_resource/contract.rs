@@ -1,7 +1,8 @@
 //! The contract tests on both kinds of servers.
 
-use pactum::resource::{BeginOptions, BranchContext, MysqlResource, NoVote, Resource as _};
+use pactum::resource::{BeginOptions, BranchContext, NoVote};
 use pactum::testing::{self, Fixture};
+use pactum::{MysqlResource, Resource as _};
 use pactum_core::coordinator::Operation;
 use pactum_postgres_server::MysqlKind;
 

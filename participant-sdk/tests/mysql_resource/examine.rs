@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use pactum::resource::{BranchPresence, BranchQuestion, Resource as _};
+use pactum::Resource as _;
+use pactum::resource::{BranchPresence, BranchQuestion};
 use pactum_postgres_server::MysqlKind;
 
 use crate::mysql_resource::bank::{Bank, until};

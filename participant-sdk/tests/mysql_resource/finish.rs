@@ -1,6 +1,7 @@
 //! How prepared branches end, and what is believed of those that are gone.
 
-use pactum::resource::{BeginOptions, MysqlResource, Resource as _};
+use pactum::resource::BeginOptions;
+use pactum::{MysqlResource, Resource as _};
 use pactum_core::outcome::BranchOutcome;
 use pactum_postgres_server::MysqlKind;
 use pactum_test_kit::proxy::Direction;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use pactum::resource::{BeginOptions, BranchPresence, BranchQuestion, RegisterAnswer, Resource as _};
+use pactum::Resource as _;
+use pactum::resource::{BeginOptions, BranchPresence, BranchQuestion, RegisterAnswer};
 
 use crate::mysql_resource::bank::{Bank, COMMITTED, HAZARD, write};
 use crate::postgres_resource::bank::until;

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use pactum::resource::Resource as _;
+use pactum::Resource as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};

@@ -1,6 +1,6 @@
 //! What `docs/rust/mysql.md` says about the servers themselves, and Pactum cannot change.
 
-use pactum::resource::Resource as _;
+use pactum::Resource as _;
 use pactum_postgres_server::MysqlKind;
 use sqlx::Row as _;
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use pactum::resource::{BeginOptions, BranchContext, LockHolder, LockWait, MysqlResource, Resource as _};
-use pactum::testing;
+use pactum::resource::{BeginOptions, BranchContext, LockHolder, LockWait};
+use pactum::{MysqlResource, Resource as _, testing};
 use pactum_postgres_server::MysqlKind;
 use pactum_test_kit::{Sql as _, assert_fails};
 use sqlx::MySqlConnection;

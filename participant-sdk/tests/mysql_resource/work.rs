@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use pactum::resource::{BeginOptions, MysqlResource, Prepared, Resource as _};
-use pactum::{AbortKind, Cluster};
+use pactum::resource::{BeginOptions, Prepared};
+use pactum::{AbortKind, Cluster, MysqlResource, Resource as _};
 use pactum_postgres_server::MysqlKind;
 use pactum_test_kit::Sql as _;
 use sqlx::{Connection as _, MySqlConnection};

@@ -1,6 +1,7 @@
 //! Attaching to a coordinator, and attaching again.
 
-use pactum::participant::{Participant, SessionState, StartError};
+use pactum::Participant;
+use pactum::participant::{SessionState, StartError};
 use pactum_core::id::Cluster;
 use pactum_proto::v1;
 use pactum_proto::v1::coordinator_message::Message as ToParticipant;

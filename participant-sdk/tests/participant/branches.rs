@@ -165,13 +165,12 @@ async fn what_a_restart_finds_prepared_is_asked_about_and_ended() {
 async fn an_inquiry_goes_to_the_owner_or_else_to_anybody() {
     let bank = Memory::new("bank-a");
     let (mut one, mut two) = (Coordinator::start().await, Coordinator::start().await);
-    let participant =
-        pactum::participant::Participant::builder_strict([one.address.clone(), two.address.clone()])
-            .resource(bank.clone())
-            .scan_interval(std::time::Duration::from_millis(50))
-            .start()
-            .await
-            .unwrap();
+    let participant = pactum::Participant::builder_strict([one.address.clone(), two.address.clone()])
+        .resource(bank.clone())
+        .scan_interval(std::time::Duration::from_millis(50))
+        .start()
+        .await
+        .unwrap();
     let mut first = one.welcome(1).await;
     let mut second = two.welcome(2).await;
     until_attached(&participant).await;

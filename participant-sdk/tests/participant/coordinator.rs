@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 use std::io;
 use std::time::Duration;
 
-use pactum::participant::{Participant, ParticipantBuilder};
+use pactum::Participant;
+use pactum::participant::ParticipantBuilder;
 use pactum_proto::error::{ErrorCode, status};
 use pactum_proto::v1;
 use pactum_proto::v1::coordinator_message::Message as ToParticipant;

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use pactum::BranchId;
-use pactum::participant::{Participant, ParticipantBuilder};
+use pactum::participant::ParticipantBuilder;
+use pactum::{BranchId, Participant};
 use pactum_proto::v1;
 use pactum_proto::v1::inquiry_answer::Answer;
 use tokio::time::{Instant, sleep};

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use pactum::participant::{Participant, SessionState, SessionStatus};
+use pactum::Participant;
+use pactum::participant::{SessionState, SessionStatus};
 use tokio::time::{Instant, sleep};
 
 use crate::network::Network;

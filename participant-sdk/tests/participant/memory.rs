@@ -7,9 +7,9 @@ use std::time::Duration;
 use pactum::participant::{EnlistError, Enlister};
 use pactum::resource::{
     BranchContext, BranchFinding, BranchPresence, BranchQuestion, HookError, Prepared, PreparedBranch,
-    Registration, Resource,
+    Registration,
 };
-use pactum::{AbortKind, AbortReason, Branch, BranchId, Cluster, Context, ResourceName};
+use pactum::{AbortKind, AbortReason, Branch, BranchId, Cluster, Context, Resource, ResourceName};
 use pactum_core::coordinator::{Operation, RegisterAnswer};
 use pactum_core::id::PreparedName;
 use pactum_core::outcome::{BranchOutcome, HeuristicOutcome};

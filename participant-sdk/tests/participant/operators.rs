@@ -3,18 +3,17 @@
 
 use std::time::Duration;
 
-use pactum::participant::{EnlistError, Participant};
-use pactum::resource::{BLOCKED_SESSIONS_MAX, BranchContext, HookError, Prepared, PreparedBranch};
-use pactum::resource::{Registration, Resource};
-use pactum::{AbortReason, BranchId, Cluster, ResourceName};
+use pactum::participant::EnlistError;
+use pactum::resource::{
+    BLOCKED_SESSIONS_MAX, BranchContext, HookError, Prepared, PreparedBranch, Registration,
+};
+use pactum::{AbortReason, BranchId, Cluster, Participant, Resource, ResourceName};
 use pactum_core::coordinator::Operation;
 use pactum_core::outcome::BranchOutcome;
 use pactum_core::vote::Evidence;
-use pactum_proto::v1;
-use pactum_proto::v1::BranchOutcome as Outcome;
-use pactum_proto::v1::BranchPresence as Presence;
 use pactum_proto::v1::participant_message::Message as FromParticipant;
 use pactum_proto::v1::vote::Vote;
+use pactum_proto::v1::{self, BranchOutcome as Outcome, BranchPresence as Presence};
 use tokio::time::Instant;
 
 use crate::participant::coordinator::{

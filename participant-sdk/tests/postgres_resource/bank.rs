@@ -7,11 +7,8 @@
 #![cfg_attr(not(feature = "all-tests"), allow(dead_code, reason = "a part is for tests with other features"))]
 
 use futures::{StreamExt as _, stream};
-use pactum::Cluster;
-use pactum::resource::{
-    BeginOptions, BranchContext, BranchError, PostgresBranch, PostgresResource, Resource, Statement,
-};
-use pactum::testing;
+use pactum::resource::{BeginOptions, BranchContext};
+use pactum::{BranchError, Cluster, PostgresBranch, PostgresResource, Resource, Statement, testing};
 use pactum_core::vote::{AbortReason, Evidence};
 use pactum_postgres_server::PostgresServer;
 pub(crate) use pactum_test_kit::postgres::{pool, shared as server};

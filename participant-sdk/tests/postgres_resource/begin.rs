@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
-use pactum::resource::{BeginOptions, BranchError, PostgresResource, Resource};
-use pactum::testing;
+use pactum::resource::BeginOptions;
+use pactum::{BranchError, PostgresResource, Resource, testing};
 use pactum_test_kit::{Sql as _, postgres, scale};
 use sqlx::Connection as _;
 

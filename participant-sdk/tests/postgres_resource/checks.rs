@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use pactum::resource::{PostgresResource, Resource};
+use pactum::{PostgresResource, Resource};
 use pactum_test_kit::{Psql as _, assert_fails};
 use pactum_timers::sdk::{ACQUIRE_TIME_MAX, ASK_WHY_AFTER};
 

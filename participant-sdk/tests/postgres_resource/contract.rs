@@ -1,7 +1,8 @@
 //! The contract tests with several configurations of the resource.
 
-use pactum::resource::{BeginOptions, BranchContext, NoVote, PostgresResource, Resource as _};
+use pactum::resource::{BeginOptions, BranchContext, NoVote};
 use pactum::testing::{self, Fixture};
+use pactum::{PostgresResource, Resource as _};
 use pactum_core::coordinator::Operation;
 
 use crate::postgres_resource::bank::{Bank, insert, operation, owned, pool, resource, write};

@@ -6,8 +6,10 @@ use deadpool_postgres::{Manager, Pool};
 use diesel_async::pooled_connection::AsyncDieselConnectionManager;
 use diesel_async::{AsyncConnection as _, AsyncPgConnection, SimpleAsyncConnection as _};
 use pactum::resource::postgres::driver::Driver;
-use pactum::resource::{BeginOptions, NoVote, Operation, Resource as _};
-use pactum::{BoxError, Context, Pactum, PostgresResource, SqlError, Statement, TransactionError};
+use pactum::resource::{BeginOptions, NoVote, Operation};
+use pactum::{
+    BoxError, Context, Pactum, PostgresResource, Resource as _, SqlError, Statement, TransactionError,
+};
 use pactum_postgres_server::{PgBouncer, PoolMode};
 use pactum_test_kit::{Sql as _, assert_fails, scale};
 use sea_orm::{ConnectionTrait as _, TransactionTrait as _};

@@ -1,6 +1,7 @@
 //! What operators see of branches in a real database.
 
-use pactum::resource::{BranchContext, BranchFinding, BranchPresence, BranchQuestion, Resource};
+use pactum::Resource;
+use pactum::resource::{BranchContext, BranchFinding, BranchPresence, BranchQuestion};
 use pactum_core::vote::Evidence;
 use pactum_test_kit::{Sql as _, postgres};
 use sqlx::PgConnection;

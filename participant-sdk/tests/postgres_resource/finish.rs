@@ -1,7 +1,6 @@
 //! Phase 2 for a branch whose state has changed since the vote.
 
-use pactum::HeuristicOutcome;
-use pactum::resource::Resource;
+use pactum::{HeuristicOutcome, Resource};
 use pactum_core::outcome::BranchOutcome;
 use pactum_core::vote::Evidence;
 use pactum_postgres_server::PostgresServer;

@@ -1,6 +1,7 @@
 //! A service that ends the local transaction of its branch by hand.
 
-use pactum::resource::{BeginOptions, PostgresResource, Prepared, RegisterAnswer, Resource as _};
+use pactum::resource::{BeginOptions, Prepared, RegisterAnswer};
+use pactum::{PostgresResource, Resource as _};
 use pactum_test_kit::{Sql as _, assert_fails};
 use sqlx::PgPool;
 

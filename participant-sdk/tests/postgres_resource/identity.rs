@@ -1,6 +1,6 @@
 //! [H6] After a restore or failover the xid proves nothing.
 
-use pactum::resource::{PostgresResource, Resource};
+use pactum::{PostgresResource, Resource};
 use pactum_core::vote::Evidence;
 use pactum_test_kit::assert_fails;
 

@@ -1,7 +1,7 @@
 //! The branch in the log's database commits together with the decision (B19).
 
-use pactum::resource::{BeginOptions, PostgresResource};
-use pactum::{BoxError, Context, Pactum, Statement};
+use pactum::resource::BeginOptions;
+use pactum::{BoxError, Context, Pactum, PostgresResource, Statement};
 use pactum_test_kit::{Sql as _, assert_fails, postgres};
 
 use crate::boxed::{AtomicBoxed as _, abort_of};

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use pactum::resource::{BeginOptions, BranchContext, BranchError, Evidence, Resource as _};
-use pactum::{AbortReason, Lease, LeaseError, Statement};
+use pactum::resource::{BeginOptions, BranchContext, Evidence};
+use pactum::{AbortReason, BranchError, Lease, LeaseError, Resource as _, Statement};
 use pactum_test_kit::{Cut, Proxy};
 
 use crate::postgres_resource::bank::{Bank, PATIENCE, insert, pool, server, until, write, yes};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use pactum::AbortKind;
-use pactum::resource::{BeginOptions, BranchContext, Resource as _, Statement};
+use pactum::resource::{BeginOptions, BranchContext};
+use pactum::{AbortKind, Resource as _, Statement};
 use pactum_test_kit::{Sql as _, postgres};
 
 use crate::postgres_resource::bank::{Bank, refused, write, yes};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use pactum::resource::{BeginOptions, BranchError, Resource};
-use pactum::testing;
+use pactum::resource::BeginOptions;
+use pactum::{BranchError, Resource, testing};
 use pactum_core::coordinator::RegisterAnswer;
 use pactum_core::outcome::BranchOutcome;
 use pactum_test_kit::Cut;

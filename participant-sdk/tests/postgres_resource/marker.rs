@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use pactum::resource::{BeginOptions, PostgresResource, Resource};
-use pactum::{AbortKind, testing};
+use pactum::resource::BeginOptions;
+use pactum::{AbortKind, PostgresResource, Resource, testing};
 use pactum_core::coordinator::RegisterAnswer;
 use pactum_test_kit::{Sql as _, scale};
 use pactum_timers::NEVER;

@@ -1,7 +1,7 @@
 //! Branches that an operator ends through the participant.
 
-use pactum::HeuristicOutcome;
-use pactum::resource::{BranchPresence, Resource};
+use pactum::resource::BranchPresence;
+use pactum::{HeuristicOutcome, Resource};
 use pactum_core::outcome::BranchOutcome;
 use pactum_core::vote::Evidence;
 use pactum_test_kit::Cut;

@@ -7,8 +7,8 @@
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use pactum::resource::{BeginOptions, Prepared, RegisterAnswer, Resource as _};
-use pactum::{AbortReason, BoxError, Context, PostgresResource, SessionOptions, testing};
+use pactum::resource::{BeginOptions, Prepared, RegisterAnswer};
+use pactum::{AbortReason, BoxError, Context, PostgresResource, Resource as _, SessionOptions, testing};
 use pactum_test_kit::{Sql as _, assert_fails};
 use sqlx::Connection as _;
 

@@ -1,6 +1,6 @@
 //! A connection pooler between the resource and its server.
 
-use pactum::resource::{PostgresResource, Resource};
+use pactum::{PostgresResource, Resource};
 use pactum_postgres_server::{PgBouncer, PoolMode};
 use pactum_test_kit::assert_fails;
 use sqlx::postgres::{PgConnectOptions, PgPoolOptions};

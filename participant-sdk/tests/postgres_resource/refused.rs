@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use pactum::resource::{PostgresResource, Resource as _, Statement};
-use pactum::{Lease, Participant};
+use pactum::{Lease, Participant, PostgresResource, Resource as _, Statement};
 use pactum_proto::v1;
 use pactum_proto::v1::inquiry_answer::Answer;
 use pactum_proto::v1::participant_message::Message;

@@ -3,7 +3,8 @@
 
 use std::path::Path;
 
-use pactum::resource::{BranchContext, PostgresResource, Resource as _};
+use pactum::resource::BranchContext;
+use pactum::{PostgresResource, Resource as _};
 use pactum_core::coordinator::RegisterAnswer;
 use pactum_core::id::PreparedName;
 use pactum_core::vote::Evidence;

@@ -3,8 +3,7 @@
 
 use std::time::Duration;
 
-use pactum::participant::Participant;
-use pactum::resource::{PostgresResource, Resource as _};
+use pactum::{Participant, PostgresResource, Resource as _};
 use pactum_proto::v1;
 use pactum_test_kit::{Psql as _, postgres};
 use pactum_timers::sdk::{CHECK_TIMEOUT, FITNESS_TRUSTED, RECHECK_INTERVAL};

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use pactum::resource::{BeginOptions, NoVote, PostgresResource, Resource};
+use pactum::resource::{BeginOptions, NoVote};
+use pactum::{PostgresResource, Resource};
 use pactum_core::coordinator::RegisterAnswer;
 use pactum_test_kit::{Psql as _, Sql as _, assert_fails};
 use sqlx::AssertSqlSafe;

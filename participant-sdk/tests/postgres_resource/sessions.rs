@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use pactum::resource::{BeginOptions, PostgresResource, Resource};
+use pactum::resource::BeginOptions;
+use pactum::{PostgresResource, Resource};
 use pactum_test_kit::{Proxy, Sql as _};
 use pactum_timers::sdk::{END_SILENCE, IDLE_ANSWER_TIME_MAX};
 

@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use pactum::resource::{BeginOptions, PostgresResource, Resource};
-use pactum::testing;
-use pactum_test_kit::{Proxy, Sql as _, assert_fails, postgres};
-use pactum_timers::sdk::END_CHECK_PERIOD;
-
+use pactum::resource::BeginOptions;
+use pactum::{PostgresResource, Resource, testing};
 use pactum_core::coordinator::RegisterAnswer;
 use pactum_postgres_server::PostgresServer;
+use pactum_test_kit::{Proxy, Sql as _, assert_fails, postgres};
+use pactum_timers::sdk::END_CHECK_PERIOD;
 
 use crate::postgres_resource::bank::{Bank, COMMITTED, pool, resource, until, yes};
 

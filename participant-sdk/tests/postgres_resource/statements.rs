@@ -1,7 +1,7 @@
 //! Branches that consist of statements.
 
-use pactum::AbortKind;
-use pactum::resource::{Operation, PostgresResource, Resource as _, Statement};
+use pactum::resource::Operation;
+use pactum::{AbortKind, PostgresResource, Resource as _, Statement};
 use pactum_core::coordinator::RegisterAnswer;
 use pactum_core::vote::AbortReason;
 use pactum_test_kit::{Proxy, Psql as _, Sql as _, postgres};

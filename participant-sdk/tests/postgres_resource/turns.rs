@@ -1,6 +1,7 @@
 //! Branches of statements wait for room among the prepared transactions.
 
-use pactum::resource::{BranchContext, Evidence, PostgresResource, Resource as _, Statement};
+use pactum::resource::{BranchContext, Evidence};
+use pactum::{PostgresResource, Resource as _, Statement};
 use pactum_test_kit::postgres;
 use pactum_timers::NEVER;
 use pactum_timers::sdk::CROWDED_TIME_MAX;

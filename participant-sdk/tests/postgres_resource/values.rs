@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use pactum::resource::{PostgresResource, Resource as _, Statement};
+use pactum::{PostgresResource, Resource as _, Statement};
 use pactum_core::vote::AbortReason;
 use pactum_test_kit::Sql as _;
 use sqlx::AssertSqlSafe;

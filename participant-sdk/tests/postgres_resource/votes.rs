@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use pactum::resource::{
-    BeginOptions, BranchContext, NoVote, PostgresBranch, PostgresResource, Prepared, Resource,
-};
-use pactum::{AbortKind, testing};
+use pactum::resource::{BeginOptions, BranchContext, NoVote, Prepared};
+use pactum::{AbortKind, PostgresBranch, PostgresResource, Resource, testing};
 use pactum_core::coordinator::Operation;
 use pactum_core::vote::AbortReason;
 use pactum_test_kit::{Sql as _, assert_fails};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use pactum::resource::{BeginOptions, BranchContext, Resource as _};
-use pactum::testing;
+use pactum::resource::{BeginOptions, BranchContext};
+use pactum::{Resource as _, testing};
 use pactum_core::deadlock::LockHolder;
 use pactum_test_kit::{Sql as _, assert_fails};
 

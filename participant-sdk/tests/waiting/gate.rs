@@ -6,9 +6,8 @@ use std::sync::{Arc, OnceLock};
 use pactum::participant::Enlister;
 use pactum::resource::{
     BranchContext, BranchOutcome, Evidence, HookError, Operation, Prepared, PreparedBranch, Registration,
-    Resource,
 };
-use pactum::{AbortReason, Cluster, Context, ResourceName};
+use pactum::{AbortReason, Cluster, Context, Resource, ResourceName};
 use tokio::sync::watch;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,8 +7,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use pactum::resource::PostgresResource;
-use pactum::{Context, Outcome, Pactum};
+use pactum::{Context, Outcome, Pactum, PostgresResource};
 use pactum_bench::driver::{Figures, table};
 use pactum_bench::harness::place::{Place, remove};
 use pactum_bench::options::LogKind;

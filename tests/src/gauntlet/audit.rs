@@ -6,8 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use futures::StreamExt as _;
-use pactum::Pactum;
-use pactum::application::Standing;
+use pactum::{Pactum, Standing};
 use sqlx::{Connection as _, PgConnection};
 
 use super::checker::{self, Decision, History, Settled};

@@ -10,8 +10,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use futures::StreamExt as _;
-use pactum::resource::{Operation, PostgresResource, Prepared, PreparedName, Resource as _};
-use pactum::{Branch, BranchId, Cluster, Gid, Incarnation, InstanceId, ResourceName, TransactionId};
+use pactum::resource::{Operation, Prepared, PreparedName};
+use pactum::{
+    Branch, BranchId, Cluster, Gid, Incarnation, InstanceId, PostgresResource, Resource as _, ResourceName,
+    TransactionId,
+};
 use pactum_coordinator::decision_log::Proposal;
 use pactum_coordinator::open_log;
 use pactum_core::outcome::{DecidedBranch, Decision, DecisionRecord, Details, ProposalResult};

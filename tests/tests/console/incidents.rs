@@ -1,7 +1,7 @@
 //! Browser tests of the start page of the web console. That page groups stuck transactions by their cause into
 //! *incidents*. It shows each incident once, with the affected transactions and with buttons that act on all of them.
 
-use pactum::resource::postgres::outbox;
+use pactum::outbox;
 use pactum_proto::v1;
 use pactum_proto::v1::admin_service_client::AdminServiceClient;
 use pactum_test_kit::scale;

@@ -8,8 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::join_all;
-use pactum::Pactum;
-use pactum::resource::Store;
+use pactum::{Pactum, Store};
 use pactum_tests::cluster::Cluster;
 
 /// The error with which the store's `commit` fails. It contains HTML tags, to test that the console escapes them.

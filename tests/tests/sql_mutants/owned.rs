@@ -5,8 +5,8 @@
 //! Before it prepares a branch, the SDK runs a *check* query, for example to see whether the branch has changed
 //! anything.
 
-use pactum::resource::{BeginOptions, BranchContext, Prepared, Resource as _};
-use pactum::testing;
+use pactum::resource::{BeginOptions, BranchContext, Prepared};
+use pactum::{Resource as _, testing};
 use pactum_core::coordinator::Operation;
 use pactum_core::vote::AbortReason;
 use pactum_test_kit::wait::{eventually, until};

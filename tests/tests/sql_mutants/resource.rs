@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use pactum::resource::{
-    BeginOptions, BranchContext, PostgresBranch, PostgresResource, Prepared, Resource as _, SessionOptions,
-};
-use pactum::{Cluster, testing};
+use pactum::resource::{BeginOptions, BranchContext, Prepared};
+use pactum::{Cluster, PostgresBranch, PostgresResource, Resource as _, SessionOptions, testing};
 use pactum_core::coordinator::{Operation, RegisterAnswer};
 use pactum_core::outcome::BranchOutcome;
 use pactum_core::vote::Evidence;

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use pactum::resource::{
     BranchContext, BranchOutcome, Evidence, HookError, Operation, Prepared, PreparedBranch, PreparedName,
-    Registration, Resource,
+    Registration,
 };
-use pactum::{AbortKind, AbortReason, BranchId, Cluster, ResourceName};
+use pactum::{AbortKind, AbortReason, BranchId, Cluster, Resource, ResourceName};
 use tokio::time::sleep;
 
 /// A resource that only remembers the names of its prepared branches. Clones share these names and the record of calls,

@@ -19,25 +19,21 @@ use crate::command::serve::option_of;
 
 /// Limits outside of `proto/src/limits.rs`: the file, the constant, and what it limits.
 const OTHER_LIMITS: &[(&str, &str, &str)] = &[
-    ("participant-sdk/src/participant.rs", "RESOURCES_MAX", "Most resources of one participant"),
+    ("participant-sdk/src/participant/lifecycle.rs", "RESOURCES_MAX", "Most resources of one participant"),
     (
-        "participant-sdk/src/participant.rs",
+        "participant-sdk/src/participant/lifecycle.rs",
         "IDENTITY_BYTES_MAX",
         "Longest identity that a resource of your own registers",
     ),
-    (
-        "participant-sdk/src/resource/postgres/tables/lock.rs",
-        "NAME_BYTES_MAX",
-        "Longest name of a named lock",
-    ),
+    ("participant-sdk/src/locks.rs", "NAME_BYTES_MAX", "Longest name of a named lock"),
     (
         "coordinator/src/log_clock.rs",
         "NEW_WITHIN",
         "How far the time in the id of a new transaction may differ from the log's clock",
     ),
-    ("coordinator/src/admin/act.rs", "REASON_CHARS_MAX", "Longest reason of an operator's change"),
-    ("coordinator/src/admin/act.rs", "WHO_CHARS_MAX", "Longest name of an operator"),
-    ("coordinator/src/admin/filter.rs", "BYTES_MAX", "Longest `--filter` of `pactum tx list`"),
+    ("coordinator/src/admin/actions.rs", "REASON_CHARS_MAX", "Longest reason of an operator's change"),
+    ("coordinator/src/admin/actions.rs", "WHO_CHARS_MAX", "Longest name of an operator"),
+    ("coordinator/src/admin/inspect/filter.rs", "BYTES_MAX", "Longest `--filter` of `pactum tx list`"),
     ("coordinator/shared/guards/src/address.rs", "HOSTS_MAX", "Most hosts in a database's URL"),
     ("coordinator/src/metrics/resources.rs", "RESOURCES_MAX", "Most resources with metrics of their own"),
 ];

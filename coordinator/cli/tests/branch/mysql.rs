@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use pactum::resource::{BeginOptions, BranchContext, MysqlResource, Prepared, Resource as _};
+use pactum::resource::{BeginOptions, BranchContext, Prepared};
+use pactum::{MysqlResource, Resource as _};
 use pactum_core::id::PreparedName;
 use pactum_core::vote::Evidence;
 use pactum_postgres_server::{MysqlKind, MysqlServer};

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use pactum::resource::{MysqlResource, Resource as _};
-use pactum::{BoxError, Context, Pactum};
+use pactum::{BoxError, Context, MysqlResource, Pactum, Resource as _};
 use pactum_postgres_server::{MysqlKind, MysqlServer};
 use pactum_timers::coordinator::{FAILURES_SPAN, NOTES_PERIOD};
 use sqlx::MySqlPool;

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use pactum::context::WithTransaction as _;
-use pactum::{BoxError, Context, Pactum};
+use pactum::{BoxError, Context, Pactum, WithTransaction as _};
 use pactum_test_kit::postgres;
 use pactum_test_kit::wait::until;
 use pactum_timers::coordinator::FAILURES_SPAN;

@@ -1,5 +1,5 @@
 //! A bank: a small HTTP service that changes accounts within distributed transactions. The SDK's layer reads the
-//! transaction's context from each request. The SDK's [`Participant`](pactum::participant::Participant) runs the
+//! transaction's context from each request. The SDK's [`Participant`](pactum::Participant) runs the
 //! protocol for one of three resources: [`SqliteBank`], which implements its own hooks, a `PostgresResource` or a `MysqlResource`.
 
 mod mysql;
@@ -16,9 +16,7 @@ use axum::http::StatusCode;
 use axum::routing::post;
 use axum::{Json, Router};
 use pactum::observe::{Observer, Step};
-use pactum::participant::Participant;
-use pactum::resource::{MysqlResource, PostgresResource};
-use pactum::{BranchId, Context, ContextLayer};
+use pactum::{BranchId, Context, ContextLayer, MysqlResource, Participant, PostgresResource};
 use pactum_terminal::{Context as _, Exit, Failure};
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
@@ -27,11 +25,10 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use self::sqlite::SqliteBank;
+pub(super) use self::store::{create as create_store, survey as survey_store};
 use super::reporter::Reporter;
 use super::secure;
 use super::wire::{BankOrders, Store};
-
-pub(super) use self::store::{create as create_store, survey as survey_store};
 
 /// A change of an account's balance.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]

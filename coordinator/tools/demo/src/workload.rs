@@ -10,9 +10,8 @@ use axum::http::{Method, Request, StatusCode, header};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
-use pactum::application::Standing;
 use pactum::context::ClientService;
-use pactum::{ContextLayer, Outcome, Pactum, Transaction, TransactionId, WithTransaction};
+use pactum::{ContextLayer, Outcome, Pactum, Standing, Transaction, TransactionId, WithTransaction};
 use pactum_guards::restore::DEMO_PREFIX;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -185,7 +184,7 @@ impl Application {
             Ok(outcome) => return outcome.into(),
             Err(error) => error,
         };
-        if error.certainty() == pactum::error::Certainty::DidNotHappen {
+        if error.certainty() == pactum::Certainty::DidNotHappen {
             return Ending::Aborted(error.to_string());
         }
         let until = Instant::now() + OUTCOME_WITHIN;

@@ -5,10 +5,9 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use pactum::Resource as _;
+use pactum::__private::is_down;
 use pactum::participant::StartError;
-use pactum::resource::MysqlResource;
-use pactum::resource::mysql::is_down;
+use pactum::{MysqlResource, Resource as _};
 use pactum_guards::tls::{Protection, mysql_verifies};
 use pactum_timers::gateway::CONNECT_WITHIN;
 use socket2::SockRef;

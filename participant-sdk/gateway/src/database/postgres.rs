@@ -4,9 +4,9 @@ use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use pactum::__private::LentResource;
 use pactum::Resource as _;
 use pactum::participant::StartError;
-use pactum::resource::postgres::LentResource;
 use pactum_guards::address::Address;
 use pactum_guards::session::{self, Pooler};
 use pactum_guards::survey::is_down;

@@ -3,7 +3,7 @@
 use std::io;
 
 use futures::future::BoxFuture;
-use pactum::resource::mysql::{Answer, ClientSession, ServerError};
+use pactum::__private::{Answer, ClientSession, ServerError};
 
 use super::Link;
 use crate::protocol::mysql::{Event, Proxy};

@@ -5,7 +5,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use pactum::resource::mysql::ClientSession as _;
+use pactum::__private::ClientSession as _;
 
 use crate::link::Link;
 use crate::protocol::mysql::{Proxy, packet};

@@ -7,11 +7,10 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use http::{HeaderMap, HeaderValue};
+use pactum::__private::{JoinError, Joining};
 use pactum::application::Begin;
 use pactum::context::ENLISTED_HEADER;
-use pactum::resource::BranchError;
-use pactum::resource::lent::{JoinError, Joining};
-use pactum::{Branch, Context, Transaction};
+use pactum::{Branch, BranchError, Context, Transaction};
 use pactum_proto::headers::{self, EnlistedHeader};
 
 use super::{Dialect, Open, Session, Step, origin};

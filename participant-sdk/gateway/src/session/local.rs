@@ -5,8 +5,8 @@
 
 use std::ops::ControlFlow::{Break, Continue};
 
+use pactum::__private::Joining;
 use pactum::Transaction;
-use pactum::resource::lent::Joining;
 use tokio::time::Instant;
 
 use super::calls::Failed;

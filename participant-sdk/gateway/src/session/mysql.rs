@@ -7,10 +7,8 @@ use std::net::IpAddr;
 use std::ops::ControlFlow::{Break, Continue};
 
 use futures::future::OptionFuture;
-use pactum::resource::MysqlResource;
-use pactum::resource::lent::{Enlistment, JoinError, Joining};
-use pactum::resource::mysql::{ClientSession as _, Work, XaSession};
-use pactum::{AbortKind, AbortReason, Context};
+use pactum::__private::{ClientSession as _, Enlistment, JoinError, Joining, Work, XaSession};
+use pactum::{AbortKind, AbortReason, Context, MysqlResource};
 use pactum_timers::gateway::CLEAR_WITHIN;
 use tokio::time::timeout;
 

@@ -4,11 +4,10 @@ use std::future::ready;
 use std::ops::ControlFlow::{Break, Continue};
 use std::time::Duration;
 
+use pactum::__private::{JoinError, Joining, LentBranch, Position, Returned};
 use pactum::application::Commit;
 use pactum::context::TIME_LEFT_MAX;
-use pactum::resource::lent::Joining;
 use pactum::resource::postgres::driver::Session as _;
-use pactum::resource::postgres::{JoinError, LentBranch, Position, Returned};
 use pactum::{AbortKind, AbortReason, CommitOrder, Context};
 use pactum_guards::session::POOLER_CURE;
 use pactum_guards::settings::HAS_SETTER;

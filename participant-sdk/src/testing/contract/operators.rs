@@ -5,7 +5,8 @@ use pactum_core::outcome::{BranchOutcome, HeuristicOutcome};
 use pactum_core::vote::Evidence;
 
 use super::{Case, Checked, cluster, expect, is_lost_work, require, text};
-use crate::resource::{BranchContext, BranchFinding, BranchPresence, BranchQuestion, Resource as _};
+use crate::participant::examine::{BranchFinding, BranchPresence, BranchQuestion};
+use crate::participant::resource::{BranchContext, Resource as _};
 use crate::testing::Fixture;
 
 impl<F: Fixture> Case<'_, F> {

@@ -3,7 +3,7 @@
 use pactum_core::outcome::BranchOutcome;
 
 use super::{Case, Checked, expect, yes};
-use crate::resource::Resource as _;
+use crate::participant::resource::Resource as _;
 use crate::testing::Fixture;
 
 impl<F: Fixture> Case<'_, F> {

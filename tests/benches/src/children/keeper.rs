@@ -2,7 +2,7 @@
 
 use std::str::FromStr as _;
 
-use pactum::resource::PostgresResource;
+use pactum::PostgresResource;
 use pactum_bench::harness::wire::DatabaseOrders;
 use pactum_bench::participant::{NOT_STARTED, participate};
 use pactum_process::Parent;

@@ -6,9 +6,9 @@ use std::time::Duration;
 use pactum::participant::{EnlistError, Enlister};
 use pactum::resource::{
     BranchContext, BranchOutcome, Evidence, HookError, Operation, Prepared, PreparedBranch, RegisterAnswer,
-    Registration, Resource,
+    Registration,
 };
-use pactum::{AbortKind, AbortReason, BranchId, Cluster, Context, ResourceName};
+use pactum::{AbortKind, AbortReason, BranchId, Cluster, Context, Resource, ResourceName};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 

@@ -5,9 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pactum::application::Standing;
-use pactum::error::Certainty;
-use pactum::{Branch, CommitError, Context, Outcome, Pactum, TransactionId};
+use pactum::{Branch, Certainty, CommitError, Context, Outcome, Pactum, Standing, TransactionId};
 use pactum_proto::headers::{EnlistedHeader, format_enlisted, parse_enlisted};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;

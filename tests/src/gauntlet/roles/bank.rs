@@ -3,9 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pactum::Pactum;
 use pactum::observe::{Observer, Step};
-use pactum::participant::Participant;
+use pactum::{Pactum, Participant};
 use tokio::net::TcpListener;
 
 use super::teller::Teller;

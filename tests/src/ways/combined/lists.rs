@@ -7,9 +7,8 @@ use anyhow::Context as _;
 use pactum::participant::Enlister;
 use pactum::resource::{
     BranchContext, BranchOutcome, Evidence, HookError, Operation, Prepared, PreparedBranch, Registration,
-    Resource,
 };
-use pactum::{AbortReason, BranchId, Cluster, Context, ResourceName, TransactionId};
+use pactum::{AbortReason, BranchId, Cluster, Context, Resource, ResourceName, TransactionId};
 use pactum_test_kit::wait::eventually;
 use tokio::sync::Mutex;
 

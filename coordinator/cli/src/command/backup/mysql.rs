@@ -6,8 +6,7 @@ mod programs;
 
 use std::collections::BTreeSet;
 
-use pactum::ResourceName;
-use pactum::resource::MysqlResource;
+use pactum::{MysqlResource, ResourceName};
 use pactum_coordinator::config::LogUrl;
 use pactum_coordinator::decision_log::snapshots::{Prepared, SnapshotError};
 use pactum_core::id::PreparedName;

@@ -7,8 +7,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args;
 use futures::future::try_join_all;
+use pactum::__private::{evidence, list_prepared};
 use pactum::ResourceName;
-use pactum::resource::postgres::{evidence, list_prepared};
 use pactum_coordinator::config::LogUrl;
 use pactum_coordinator::decision_log::snapshots::{Prepared, Reader, SnapshotError, Snapshots};
 use pactum_coordinator::decision_log::{Access, DecisionLog, ListPage, StoredState};

@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use pactum::resource::{BranchContext, BranchPresence, HookError, Resource};
+use pactum::Resource;
+use pactum::resource::{BranchContext, BranchPresence, HookError};
 use pactum_core::outcome::Decision;
 use pactum_core::verdict::Fate;
 

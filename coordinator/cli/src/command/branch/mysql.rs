@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use jiff::{SignedDuration, Timestamp};
-use pactum::resource::{BranchFinding, BranchPresence, BranchQuestion, MysqlResource, Resource as _};
+use pactum::resource::{BranchFinding, BranchPresence, BranchQuestion};
+use pactum::{MysqlResource, Resource as _};
 use pactum_core::id::{Cluster, PreparedName};
 use pactum_core::outcome::Decision;
 use pactum_core::verdict::Fate;

@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
-use pactum::resource::postgres::evidence;
-use pactum::resource::{PostgresResource, PreparedBranch, Resource as _};
+use pactum::__private::evidence;
+use pactum::resource::PreparedBranch;
+use pactum::{PostgresResource, Resource as _};
 use pactum_coordinator::config::LogUrl;
 use pactum_core::id::{Cluster, PreparedName};
 use pactum_core::outcome::Decision;

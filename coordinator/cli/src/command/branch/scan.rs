@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use jiff::Timestamp;
-use pactum::resource::postgres::evidence;
+use pactum::__private::evidence;
 use pactum_core::id::{Cluster, PreparedName};
 use pactum_core::vote::Evidence;
 use sqlx::{PgConnection, Row as _};

@@ -2,8 +2,7 @@
 //! without the log. Application and participant are one process here, as in a service that commits its own work through
 //! Pactum.
 
-use pactum::resource::PostgresResource;
-use pactum::{BoxError, Pactum, Participant};
+use pactum::{BoxError, Pactum, Participant, PostgresResource};
 use pactum_terminal::{Context as _, Failure};
 
 use super::submit::{connect, written};

@@ -2,8 +2,10 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use pactum::resource::{PostgresBranch, PostgresHandle, PostgresResource, SessionOptions, Statement};
-use pactum::{BoxError, Certainty, CommitOrder, Context, Pactum};
+use pactum::{
+    BoxError, Certainty, CommitOrder, Context, Pactum, PostgresBranch, PostgresHandle, PostgresResource,
+    SessionOptions, Statement,
+};
 use pactum_terminal::{Context as _, Failure};
 
 use super::script::{Query, Script, Session};

@@ -3,7 +3,8 @@
 
 use std::str::FromStr as _;
 
-use pactum::resource::{NoVote, PostgresResource, Statement};
+use pactum::resource::NoVote;
+use pactum::{PostgresResource, Statement};
 use pactum_postgres_server::PostgresServer;
 use pactum_process::Parent;
 use pactum_terminal::{Context as _, Failure};

@@ -1,8 +1,7 @@
 //! One of the demo's banks, with its accounts in MySQL or MariaDB. It runs ordinary SQL on an ordinary connection, like
 //! the bank in PostgreSQL.
 
-use pactum::Context;
-use pactum::resource::MysqlResource;
+use pactum::{Context, MysqlResource};
 use pactum_terminal::{Context as _, Failure};
 use sqlx::mysql::MySqlPoolOptions;
 

@@ -1,8 +1,7 @@
 //! One of the demo's banks, with its accounts in PostgreSQL. It runs ordinary SQL on an ordinary connection. The SDK
 //! prepares and ends the branches.
 
-use pactum::Context;
-use pactum::resource::PostgresResource;
+use pactum::{Context, PostgresResource};
 use pactum_coordinator::decision_log::postgres::connect_options;
 use pactum_guards::session::{self, Pooler};
 use pactum_terminal::{Context as _, Failure};

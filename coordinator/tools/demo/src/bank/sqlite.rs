@@ -9,8 +9,8 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use pactum::participant::Enlister;
-use pactum::resource::{BranchContext, HookError, Prepared, PreparedBranch, Registration, Resource};
-use pactum::{AbortKind, AbortReason, BranchId, Cluster, Context, ResourceName, TransactionId};
+use pactum::resource::{BranchContext, HookError, Prepared, PreparedBranch, Registration};
+use pactum::{AbortKind, AbortReason, BranchId, Cluster, Context, Resource, ResourceName, TransactionId};
 use pactum_core::coordinator::Operation;
 use pactum_core::outcome::{BranchOutcome, HeuristicOutcome};
 use pactum_core::vote::Evidence;

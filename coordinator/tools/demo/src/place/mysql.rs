@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use pactum::resource::{BranchContext, MysqlResource, Resource as _};
+use pactum::resource::BranchContext;
+use pactum::{MysqlResource, Resource as _};
 use pactum_postgres_server::{MysqlKind, MysqlServer};
 use pactum_terminal::{Context as _, Failure};
 use sqlx::mysql::{MySqlConnectOptions, MySqlPoolOptions, MySqlSslMode};

@@ -225,7 +225,7 @@ impl ServerError {
 
     /// For operators, who get PostgreSQL's SQLSTATE where MySQL's own says nothing.
     pub(crate) fn report(&self) -> Report {
-        let sqlstate = pactum::resource::mysql::sqlstate(self.number).unwrap_or(&self.sqlstate);
+        let sqlstate = pactum::__private::sqlstate(self.number).unwrap_or(&self.sqlstate);
         Report::of_server(sqlstate, &format!("{} (error {})", self.message, self.number))
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use pactum::resource::mysql::takes_shared_lock;
+use pactum::__private::takes_shared_lock;
 
 use super::packet::{Command, OK};
 

@@ -17,6 +17,6 @@
 mod resource {
     mod checks;
     mod model;
-    #[path = "../../../../../participant-sdk/src/resource/journal/rules.rs"]
+    #[path = "../../../../../participant-sdk/src/journal/rules.rs"]
     mod rules;
 }

@@ -1,4 +1,4 @@
-//! The states and steps. `Step::run` is what `participant-sdk/src/resource/journal/entries.rs` does around the rules.
+//! The states and steps. `Step::run` is what `participant-sdk/src/journal/entries.rs` does around the rules.
 
 use super::rules::{self, Effect, Ending, Entry, Fact, State};
 

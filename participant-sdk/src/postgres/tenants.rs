@@ -1,0 +1,19 @@
+//! Lets the databases of a gateway share their servers, so that an idle database costs no session and no statement.
+//!
+//! Each database stays a resource of its own, and only its own sessions end its branches or tell how they ended. Those of one
+//! server share two things:
+//!
+//! * A budget of connections.
+//! * An *overview*: one session reads which databases have prepared branches, or waits for locks. A database that has none
+//!   answers its hooks from that. All others get a *visit*: the hook runs on a session of their own, as for any resource.
+//!
+//! An overview never answers a question that came after it was begun. Whatever it leaves in doubt leads to a visit. If a server
+//! has only a few databases, each question is a visit.
+//!
+//! `servers` groups the databases, `tenant` has what is known of one, and `visits` chooses between overview and visit.
+
+pub(super) mod idle_hooks;
+mod orphans;
+mod overview;
+pub(crate) mod servers;
+pub(crate) mod tenant;
