@@ -25,10 +25,10 @@ use pactum_proto::error::ErrorCode;
 
 use self::caller::{Caller, unknown};
 pub(crate) use self::usage::Place;
-use self::usage::{Kind, Usage};
+use self::usage::{Usage, UsageKind};
 use crate::config::Config;
 use crate::error::ServiceError;
-use crate::rate_limit::Seldom;
+use crate::rate_limit::RateLimit;
 use crate::serve::connection::{Connections, Peer};
 
 /// How much of a path is logged. Ours are shorter.
@@ -39,12 +39,12 @@ const PATH_CHARS_MAX: usize = 80;
 pub(crate) struct Gate {
     identities: Arc<Identities>,
     usage: Arc<Usage>,
-    warnings: Seldom,
+    warnings: RateLimit,
 }
 
 impl Gate {
     pub(crate) fn new(identities: Arc<Identities>, config: &Config) -> Self {
-        Self { identities, usage: Arc::new(Usage::new(config)), warnings: Seldom::default() }
+        Self { identities, usage: Arc::new(Usage::new(config)), warnings: RateLimit::default() }
     }
 
     /// Finds out who sent a request, and whether they may. Returns `None` for calls that need no identity.
@@ -67,11 +67,12 @@ impl Gate {
         if let Some(peer) = peer
             && peer.counted.get().is_none()
         {
-            let place = self.usage.take(name, Kind::Connection).inspect_err(|_full| peer.closed.cancel())?;
+            let place =
+                self.usage.take(name, UsageKind::Connection).inspect_err(|_full| peer.closed.cancel())?;
             // Another call may have counted it just now. Then this place is given back.
             drop(peer.counted.set(place));
         }
-        let place = is_stream.then(|| self.usage.take(name, Kind::Stream)).transpose()?.map(Arc::new);
+        let place = is_stream.then(|| self.usage.take(name, UsageKind::Stream)).transpose()?.map(Arc::new);
         Ok(Some(Caller::new(admitted, place)))
     }
 

@@ -94,7 +94,7 @@ pub(crate) struct Lifecycle {
     recovery: watch::Sender<Recovery>,
     /// The first task that has ended unexpectedly.
     failure: watch::Sender<Option<&'static str>>,
-    known: Mutex<Known>,
+    known: Mutex<LocalState>,
     pub(crate) newcomers: Newcomers,
     pub(crate) outages: OutageDetector,
     /// The applications that a stop waits for. They may have begun transactions of which we have not heard yet.
@@ -103,7 +103,7 @@ pub(crate) struct Lifecycle {
 
 /// The state that is not sent to streams.
 #[derive(Debug, Default)]
-struct Known {
+struct LocalState {
     /// Our incarnation in the log, even while draining.
     own: Option<Incarnation>,
     /// Its last durable heartbeat.
@@ -244,7 +244,7 @@ impl Lifecycle {
     }
 
     /// Publishes all changes at once. The caller holds the lock, so that the last state published is the latest.
-    fn tell(&self, known: &Known) {
+    fn tell(&self, known: &LocalState) {
         let incarnation = known.own.filter(|_| !self.is_draining());
         // While we start no new transactions, applications must not find us here.
         let told = |member: &&Member| incarnation.is_some() || Some(member.incarnation) != known.own;

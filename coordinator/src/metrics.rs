@@ -42,7 +42,7 @@ use histogram::Histogram;
 pub(crate) use history::History;
 pub(crate) use reloads::Reloads;
 use resources::Resources;
-pub(crate) use resources::{Call, ResourceMeter};
+pub(crate) use resources::{CallKind, ResourceMeter};
 pub(crate) use shards::{Ended, Phase, ShardMeter};
 
 /// The metrics of one coordinator. Clones share them.

@@ -12,16 +12,16 @@ const WARNINGS: u32 = 20;
 
 /// Counts one kind of warning.
 #[derive(Debug, Default)]
-pub(crate) struct Seldom(Mutex<Counted>);
+pub(crate) struct RateLimit(Mutex<WarningCount>);
 
 #[derive(Debug, Default)]
-struct Counted {
+struct WarningCount {
     since: Option<Instant>,
     warnings: u32,
     left_out: u64,
 }
 
-impl Seldom {
+impl RateLimit {
     /// Whether to write the next warning. If so, returns how many were left out since the last one.
     pub(crate) fn next(&self) -> Option<u64> {
         self.at(Instant::now())
@@ -47,7 +47,7 @@ mod tests {
 
     #[test]
     fn a_flood_is_cut_and_its_length_is_told_later() {
-        let (seldom, begun) = (Seldom::default(), Instant::now());
+        let (seldom, begun) = (RateLimit::default(), Instant::now());
         let written = (0..1000).filter(|_| seldom.at(begun).is_some()).count();
         assert_eq!(written, 20);
         assert_eq!(seldom.at(begun + PERIOD), Some(980));

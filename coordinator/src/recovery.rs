@@ -40,14 +40,14 @@ use crate::log_clock::LogClock;
 use crate::metrics::Metrics;
 use crate::observe::{Observer, Step};
 use crate::shard::Shards;
-use crate::shard::log_client::Journal;
+use crate::shard::log_client::LogClient;
 pub(crate) use forgetting::forget_for_ever;
 pub(crate) use takeover::Takeover;
 use watch::Watch;
 
 /// Keeps our incarnation alive in the log, and ends those that have lapsed.
 pub(crate) struct Keeper {
-    pub(crate) journal: Journal,
+    pub(crate) journal: LogClient,
     pub(crate) shards: Arc<Shards>,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) observer: Observer,

@@ -28,7 +28,7 @@ pub(crate) trait Measured {
 
 /// The limits of an outbox.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct OutboxLimits {
+pub(crate) struct SendQueueLimits {
     /// Messages.
     pub(crate) messages_max: usize,
     /// Bytes, as encoded.
@@ -36,17 +36,17 @@ pub(crate) struct OutboxLimits {
 }
 
 /// The pushing half.
-pub(crate) struct Outbox<M> {
+pub(crate) struct SendQueue<M> {
     shared: Arc<Shared<M>>,
 }
 
-impl<M> Clone for Outbox<M> {
+impl<M> Clone for SendQueue<M> {
     fn clone(&self) -> Self {
         Self { shared: Arc::clone(&self.shared) }
     }
 }
 
-impl<M> fmt::Debug for Outbox<M> {
+impl<M> fmt::Debug for SendQueue<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let queue = self.shared.lock();
         write!(f, "Outbox({} messages, {} bytes)", queue.messages.len(), queue.bytes)
@@ -56,16 +56,16 @@ impl<M> fmt::Debug for Outbox<M> {
 struct Shared<M> {
     queue: Mutex<Queue<M>>,
     reader: AtomicWaker,
-    limits: OutboxLimits,
+    limits: SendQueueLimits,
 }
 
 struct Queue<M> {
     messages: VecDeque<(M, usize)>,
     bytes: usize,
-    state: State,
+    state: QueueState,
 }
 
-enum State {
+enum QueueState {
     Open,
     /// The stream sends what waits, and then ends with this result.
     Closed(Option<ServiceError>),
@@ -74,7 +74,6 @@ enum State {
 }
 
 impl<M> Shared<M> {
-    /// A poisoned lock is harmless: each statement leaves the queue valid.
     fn lock(&self) -> MutexGuard<'_, Queue<M>> {
         self.queue.lock()
     }
@@ -91,10 +90,10 @@ pub(crate) enum NotTaken {
     Later,
 }
 
-impl<M: Measured> Outbox<M> {
+impl<M: Measured> SendQueue<M> {
     /// An empty outbox, and its reader.
-    pub(crate) fn new(limits: OutboxLimits) -> (Self, Drain<M>) {
-        let queue = Queue { messages: VecDeque::new(), bytes: 0, state: State::Open };
+    pub(crate) fn new(limits: SendQueueLimits) -> (Self, Drain<M>) {
+        let queue = Queue { messages: VecDeque::new(), bytes: 0, state: QueueState::Open };
         let shared = Arc::new(Shared { queue: Mutex::new(queue), reader: AtomicWaker::new(), limits });
         (Self { shared: Arc::clone(&shared) }, Drain { shared })
     }
@@ -119,7 +118,7 @@ impl<M: Measured> Outbox<M> {
     fn take(&self, message: M, below: Option<usize>) -> Result<(), NotTaken> {
         let bytes = message.bytes();
         let mut queue = self.shared.lock();
-        if !matches!(queue.state, State::Open) {
+        if !matches!(queue.state, QueueState::Open) {
             return Err(NotTaken::Closed);
         }
         let limits = self.shared.limits;
@@ -130,7 +129,7 @@ impl<M: Measured> Outbox<M> {
         if queue.messages.len() >= limits.messages_max || queue.bytes + bytes > limits.bytes_max {
             queue.messages.clear();
             queue.bytes = 0;
-            queue.state = State::Closed(Some(ServiceError::TooSlow));
+            queue.state = QueueState::Closed(Some(ServiceError::TooSlow));
             drop(queue);
             self.shared.reader.wake();
             return Err(NotTaken::Full);
@@ -149,15 +148,15 @@ impl<M: Measured> Outbox<M> {
     /// Ends the stream after the waiting messages, with an error or normally.
     pub(crate) fn close(&self, error: Option<ServiceError>) {
         let mut queue = self.shared.lock();
-        if matches!(queue.state, State::Open) {
-            queue.state = State::Closed(error);
+        if matches!(queue.state, QueueState::Open) {
+            queue.state = QueueState::Closed(error);
         }
         drop(queue);
         self.shared.reader.wake();
     }
 
     pub(crate) fn is_closed(&self) -> bool {
-        !matches!(self.shared.lock().state, State::Open)
+        !matches!(self.shared.lock().state, QueueState::Open)
     }
 }
 
@@ -189,13 +188,13 @@ impl<M> Stream for Drain<M> {
         if !batch.is_empty() {
             return Poll::Ready(Some(Ok(batch)));
         }
-        match std::mem::replace(&mut queue.state, State::Gone) {
-            State::Open => {
-                queue.state = State::Open;
+        match std::mem::replace(&mut queue.state, QueueState::Gone) {
+            QueueState::Open => {
+                queue.state = QueueState::Open;
                 Poll::Pending
             }
-            State::Closed(Some(error)) => Poll::Ready(Some(Err(error))),
-            State::Closed(None) | State::Gone => Poll::Ready(None),
+            QueueState::Closed(Some(error)) => Poll::Ready(Some(Err(error))),
+            QueueState::Closed(None) | QueueState::Gone => Poll::Ready(None),
         }
     }
 }
@@ -203,7 +202,7 @@ impl<M> Stream for Drain<M> {
 impl<M> Drop for Drain<M> {
     fn drop(&mut self) {
         let mut queue = self.shared.lock();
-        queue.state = State::Gone;
+        queue.state = QueueState::Gone;
         queue.messages.clear();
         queue.bytes = 0;
     }
@@ -221,11 +220,11 @@ mod tests {
         }
     }
 
-    const LIMITS: OutboxLimits = OutboxLimits { messages_max: 3, bytes_max: 3 * 1024 * 1024 };
+    const LIMITS: SendQueueLimits = SendQueueLimits { messages_max: 3, bytes_max: 3 * 1024 * 1024 };
 
     #[test]
     fn what_waits_goes_out_in_one_batch() {
-        let (outbox, mut drain) = Outbox::new(LIMITS);
+        let (outbox, mut drain) = SendQueue::new(LIMITS);
         for message in [1, 2, 3] {
             outbox.push(message).unwrap();
         }
@@ -235,7 +234,7 @@ mod tests {
 
     #[test]
     fn a_batch_is_bounded_in_bytes() {
-        let (outbox, mut drain) = Outbox::new(LIMITS);
+        let (outbox, mut drain) = SendQueue::new(LIMITS);
         for _ in 0..3 {
             outbox.push(600 * 1024).unwrap();
         }
@@ -244,7 +243,7 @@ mod tests {
 
     #[test]
     fn a_reader_that_is_too_slow_is_cut_off() {
-        let (outbox, mut drain) = Outbox::new(LIMITS);
+        let (outbox, mut drain) = SendQueue::new(LIMITS);
         for message in [1, 2, 3] {
             outbox.push(message).unwrap();
         }
@@ -256,7 +255,7 @@ mod tests {
 
     #[test]
     fn what_can_wait_is_not_taken_and_spoils_nothing() {
-        let (outbox, mut drain) = Outbox::new(LIMITS);
+        let (outbox, mut drain) = SendQueue::new(LIMITS);
         outbox.push_below(1, 2).unwrap();
         outbox.push_below(2, 2).unwrap();
         assert_eq!(outbox.push_below(3, 2), Err(NotTaken::Later));
@@ -267,7 +266,7 @@ mod tests {
 
     #[test]
     fn what_waited_is_sent_before_a_close() {
-        let (outbox, mut drain) = Outbox::new(LIMITS);
+        let (outbox, mut drain) = SendQueue::new(LIMITS);
         outbox.push(1).unwrap();
         outbox.close(Some(ServiceError::Draining));
         assert_eq!(drain.next().now_or_never().unwrap().unwrap().unwrap(), [1]);
@@ -276,7 +275,7 @@ mod tests {
 
     #[test]
     fn nothing_is_taken_when_nobody_reads() {
-        let (outbox, drain) = Outbox::new(LIMITS);
+        let (outbox, drain) = SendQueue::new(LIMITS);
         drop(drain);
         assert_eq!(outbox.push(1), Err(NotTaken::Closed));
     }

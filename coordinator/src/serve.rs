@@ -43,7 +43,7 @@ use crate::outages::OutageDetector;
 use crate::recovery::{Keeper, Takeover, forget_for_ever};
 use crate::registry::Registry;
 use crate::service::snapshots::Readers;
-use crate::shard::log_client::Journal;
+use crate::shard::log_client::LogClient;
 use crate::shard::{Inspect, Phases, Selection};
 use crate::tasks::Tasks;
 pub use in_process::InProcess;
@@ -141,7 +141,7 @@ impl fmt::Debug for Coordinator {
 }
 
 /// What the files hold that the settings name.
-struct Named {
+struct FileContents {
     tls: Option<tls::Files>,
     /// Who may use the admin address, and with `identities` also the other one.
     identities: Option<Arc<Identities>>,
@@ -159,7 +159,7 @@ fn check_addresses(
 }
 
 /// Checks every setting, and reads the files that they name. A start does this before it uses the log.
-fn usable(config: &Config) -> Result<Named, ServeError> {
+fn usable(config: &Config) -> Result<FileContents, ServeError> {
     config.check()?;
     let tls = tls::Files::read(config)?;
     let identities = config.identities.as_deref().or(config.admin_tokens.as_deref()).map(Identities::open);
@@ -171,7 +171,7 @@ fn usable(config: &Config) -> Result<Named, ServeError> {
             ConfigError::OutOfRange { key: "tls.client_ca", found: "not set".to_owned(), remedy }.into()
         );
     }
-    Ok(Named { tls, identities })
+    Ok(FileContents { tls, identities })
 }
 
 /// Keeps the TLS files up to date, and lets the metrics report on all files that are read again.
@@ -245,7 +245,7 @@ impl Coordinator {
         log: Arc<dyn DecisionLog>,
         config: Config,
     ) -> Result<Self, ServeError> {
-        let Named { tls, identities } = usable(&config)?;
+        let FileContents { tls, identities } = usable(&config)?;
         let addresses = Ports::new(public.as_ref(), admin.as_ref());
         check_addresses(
             &config,
@@ -263,7 +263,7 @@ impl Coordinator {
         let tls = follow_files(&config, tls, identities.as_ref(), &metrics, &tasks);
         let writer = LogWriter::start_measured(Arc::clone(&log), writer_config, metrics.log_meter());
         let finisher = Finisher::start(Arc::clone(&log), FinisherConfig::default());
-        let journal = Journal::start(Arc::clone(&log), writer, finisher, &tasks);
+        let journal = LogClient::start(Arc::clone(&log), writer, finisher, &tasks);
         let has_admin = admin.is_some();
         let shards = start_shards(&config, &journal, &registry, &lifecycle, &tasks, &metrics, has_admin);
         let examiner = Examiner::new(Arc::clone(&registry), config.examine_timeout);

@@ -58,7 +58,7 @@ use backlog::Order;
 pub(crate) use handle::{Gauge, Input, Request, Shards};
 pub(crate) use holders::Holders;
 pub(crate) use inspect::{Inspect, Phases, Selection};
-pub(crate) use owners::Owners;
+pub(crate) use owners::OpenByIdentity;
 pub(crate) use progress::TransactionProgress;
 
 /// The most inputs that are processed before orders are carried out. More makes larger batches for the log under load.
@@ -96,7 +96,7 @@ pub(crate) struct Shard {
     /// The limit of open transactions, beyond which new ones are refused.
     pub(crate) open_max: usize,
     /// Open transactions by the identity that opened them.
-    pub(crate) owners: Owners,
+    pub(crate) owners: OpenByIdentity,
     /// Sheds new transactions during an overload.
     pub(crate) admission: Admission,
     /// The zero point of the core's timestamps, the same for all shards.
@@ -269,7 +269,7 @@ impl Shard {
         let was_shedding = self.admission.is_shedding();
         self.admission.turn(
             now,
-            admission::Seen {
+            admission::QueueLengths {
                 inputs,
                 calls,
                 voting: self.progress.voting(),

@@ -11,7 +11,7 @@ pub use crate::postgres::tenants::servers::Servers;
 #[cfg(all(feature = "proxy", feature = "mysql"))]
 pub use crate::proxy::mysql::{Answer, ClientSession, Work, XaSession};
 #[cfg(feature = "proxy")]
-pub use crate::proxy::postgres::{LentBranch, LentResource, Position, Returned};
+pub use crate::proxy::postgres::{Position, ProxiedBranch, ProxiedResource, Returned};
 #[cfg(feature = "proxy")]
-pub use crate::proxy::{AnyLent, Enlistment, JoinError, Joining};
+pub use crate::proxy::{AnyProxied, Enlistment, JoinError, Joining};
 pub use crate::snapshot::source::{AnyView, Source, Viewer, next_view};

@@ -25,7 +25,7 @@ use crate::client::Pactum;
 use crate::context::Context;
 use crate::sql::backlog::AsListing;
 pub use crate::sql::waiting::CatchUpError;
-use crate::sql::waiting::Wait;
+use crate::sql::waiting::CatchUpWait;
 
 /// A resource for PostgreSQL, MySQL or a [`Store`](crate::Store).
 pub trait Database: AsListing {}
@@ -39,13 +39,13 @@ impl Pactum {
     /// # Errors
     /// See [`CatchUpError`].
     pub fn catch_up<'a>(&'a self, database: &'a dyn Database) -> CatchUp<'a> {
-        CatchUp(Wait { coordinators: self, database: database.listing(), used: None })
+        CatchUp(CatchUpWait { coordinators: self, database: database.listing(), used: None })
     }
 }
 
 /// Made by [`Pactum::catch_up`].
 #[must_use = "it waits only when it is awaited"]
-pub struct CatchUp<'a>(Wait<'a>);
+pub struct CatchUp<'a>(CatchUpWait<'a>);
 
 impl<'a> CatchUp<'a> {
     /// Names a database that the program has used since it last caught up here. Call it for each one. Without it, the program

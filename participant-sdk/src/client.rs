@@ -40,24 +40,23 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use self::ask::{Ask, Asked, Whom, query};
+use self::ask::{Ask, AskResult, Whom, query};
 use self::claims::Claims;
 use self::description::Descriptions;
 use self::details::Details;
 use self::faults::Faults;
 use self::gid::GidMaker;
-use self::local::Local;
+use self::local::LocalParts;
 use self::members::Follower;
-use self::pipeline::{Hold, Pipeline, State, TakesNew};
-use self::retry_queue::Losers;
+use self::pipeline::{Hold, Pipeline, StreamState, TakesNew};
+use self::retry_queue::RetryQueue;
 use self::submit::Submit;
 use self::transaction::{Begin, BoxFuture};
 use crate::context::Context;
 use crate::error::{BeginError, ConnectError, InvalidInput, OutcomeError, Unreachable};
 use crate::outcome::Standing;
 use crate::transport::connector::Connector;
-use crate::transport::endpoint::ADDRESSES_MAX;
-use crate::transport::endpoint::Tls;
+use crate::transport::endpoint::{ADDRESSES_MAX, Tls};
 use crate::transport::here::Calls;
 use crate::transport::members::Dialer;
 
@@ -68,7 +67,7 @@ const GRACE_DEFAULT: Duration = Duration::from_secs(10);
 /// and the last transaction are dropped.
 #[derive(Clone)]
 pub struct Pactum {
-    shared: Arc<Shared>,
+    shared: Arc<ClientState>,
 }
 
 impl Pactum {
@@ -132,26 +131,26 @@ impl Pactum {
                 whom: Whom::Anyone,
             };
             match ask.run(|_| query(id, &branches)).await {
-                Asked::Known(outcome) => Ok(outcome.into()),
-                Asked::Refused { refusal, .. } => Err(OutcomeError::Refused { id, refusal }),
-                Asked::GaveUp { problem, .. } | Asked::OwnerGone { problem } => {
+                AskResult::Known(outcome) => Ok(outcome.into()),
+                AskResult::Refused { refusal, .. } => Err(OutcomeError::Refused { id, refusal }),
+                AskResult::GaveUp { problem, .. } | AskResult::OwnerGone { problem } => {
                     Err(OutcomeError::NotReached { id, problem })
                 }
-                Asked::Malformed { problem } => Err(OutcomeError::Malformed { id, problem }),
+                AskResult::Malformed { problem } => Err(OutcomeError::Malformed { id, problem }),
             }
         })
     }
 
     /// How many calls wait to run again after a deadlock. For your metrics.
     pub fn held_back(&self) -> usize {
-        self.shared.losers.waiting()
+        self.shared.retry_queue.waiting()
     }
 
     /// The cluster's name. `None` while no coordinator is connected.
     pub fn cluster(&self) -> Option<Cluster> {
         self.shared.pipelines().iter().find_map(|pipeline| match pipeline.state() {
-            State::Up(welcome) => Some(welcome.cluster),
-            State::Down { .. } => None,
+            StreamState::Up(welcome) => Some(welcome.cluster),
+            StreamState::Down { .. } => None,
         })
     }
 
@@ -295,7 +294,7 @@ impl Builder {
         let follows = is_application && self.discovery && self.here.is_none();
         let connect_timeout = self.connect_timeout.unwrap_or(CONNECT_TIMEOUT_DEFAULT);
         let dialer = Dialer { tls: self.tls, connector: self.connector, connect_timeout, here: self.here };
-        let local = Local::new(self.addresses.clone(), dialer.clone(), self.discovery);
+        let local = LocalParts::new(self.addresses.clone(), dialer.clone(), self.discovery);
         let mut targets = Vec::with_capacity(self.addresses.len());
         for address in self.addresses {
             let target = dialer.target(&address)?;
@@ -307,12 +306,12 @@ impl Builder {
             let (changes, claims) = (changes.clone(), Some(claims.clone()));
             Arc::new(Pipeline::start(address, target, connect_timeout, changes, claims))
         });
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ClientState {
             pipelines: RwLock::new(pipelines.collect()),
             changes,
             descriptions: Descriptions::default(),
             gids: GidMaker::default(),
-            losers: Losers::default(),
+            retry_queue: RetryQueue::default(),
             connect_timeout,
             is_timeout_chosen: self.connect_timeout.is_some(),
             grace: self.grace,
@@ -336,19 +335,19 @@ impl Builder {
 
 /// State that all clones of one [`Pactum`] share.
 #[derive(Debug)]
-pub(crate) struct Shared {
+pub(crate) struct ClientState {
     pipelines: RwLock<Vec<Arc<Pipeline>>>,
     /// Incremented whenever the state of a pipeline changes.
     changes: watch::Sender<u64>,
     descriptions: Descriptions,
     gids: GidMaker,
-    losers: Losers,
+    retry_queue: RetryQueue,
     connect_timeout: Duration,
     /// Whether the program has set `connect_timeout`, and so wants each request to wait for a coordinator.
     is_timeout_chosen: bool,
     grace: Duration,
     commit_order: CommitOrder,
-    local: Mutex<Local>,
+    local: Mutex<LocalParts>,
     /// Transactions that have not ended. It is closed when no new ones may begin.
     running: TaskTracker,
     /// Set only in a Pactum for tests.
@@ -358,9 +357,9 @@ pub(crate) struct Shared {
 }
 
 // Programs catch panics around calls of Pactum. Its state stays valid then, since no code of theirs runs under its locks.
-impl RefUnwindSafe for Shared {}
+impl RefUnwindSafe for ClientState {}
 
-impl Shared {
+impl ClientState {
     /// Lets a new transaction begin. A shutdown waits until the token is dropped.
     fn admit(&self, details: &Details) -> Result<TaskTrackerToken, BeginError> {
         if !details.is_independent && Context::current().is_some() {
@@ -371,7 +370,7 @@ impl Shared {
         if self.running.is_closed() { Err(BeginError::ShuttingDown) } else { Ok(running) }
     }
 
-    fn local(&self) -> MutexGuard<'_, Local> {
+    fn local(&self) -> MutexGuard<'_, LocalParts> {
         self.local.lock()
     }
 
@@ -469,11 +468,11 @@ impl Shared {
             };
         }
         let problems = pipelines.iter().map(|pipeline| match pipeline.state() {
-            State::Down { problem } => format!("{}: {problem}", pipeline.address()),
-            State::Up(welcome) if welcome.incarnation.is_none() => {
+            StreamState::Down { problem } => format!("{}: {problem}", pipeline.address()),
+            StreamState::Up(welcome) if welcome.incarnation.is_none() => {
                 format!("{}: it takes no new transactions now", pipeline.address())
             }
-            State::Up(_) => format!("{}: connected", pipeline.address()),
+            StreamState::Up(_) => format!("{}: connected", pipeline.address()),
         });
         Unreachable { problems: problems.collect() }
     }

@@ -172,10 +172,11 @@ impl Embedded {
         #[cfg(feature = "opentelemetry")]
         let config = if config.tracer.is_on() { config } else { Config { tracer: tracer(), ..config } };
         let (credentials, last_branches) = (credentials.map(|given| given.0), LastBranches::default());
-        let settings = Settings { log, config, admin, credentials, last_branches: last_branches.clone() };
+        let settings =
+            CoordinatorSettings { log, config, admin, credentials, last_branches: last_branches.clone() };
         let coordinator = settings.start().await?;
-        let running = Arc::new(Running(Mutex::new(Some(coordinator.in_process()))));
-        let calls = Calls::new(last_branches, Arc::<Running>::clone(&running));
+        let running = Arc::new(RunningServices(Mutex::new(Some(coordinator.in_process()))));
+        let calls = Calls::new(last_branches, Arc::<RunningServices>::clone(&running));
         let asked_to_stop = Arc::clone(&calls.stopping);
         let mut builder = Builder::new([HERE]).here(calls).commit_order(commit_order);
         if let Some(tls) = tls {
@@ -202,20 +203,20 @@ pub fn tracer() -> pactum_coordinator::trace::Tracer {
 }
 
 /// The services of the coordinator that runs now. They are removed while none runs, so that nothing keeps the log open.
-struct Running(Mutex<Option<InProcess>>);
+struct RunningServices(Mutex<Option<InProcess>>);
 
 const STOPPED: &str = "the coordinator of this process has stopped";
 
-impl std::panic::UnwindSafe for Running {}
-impl std::panic::RefUnwindSafe for Running {}
+impl std::panic::UnwindSafe for RunningServices {}
+impl std::panic::RefUnwindSafe for RunningServices {}
 
-impl Running {
+impl RunningServices {
     fn with<T>(&self, call: impl FnOnce(&InProcess) -> T) -> Option<T> {
         self.0.lock().as_ref().map(call)
     }
 }
 
-impl Services for Running {
+impl Services for RunningServices {
     fn call(&self, request: http::Request<Body>) -> BoxFuture<'static, Answer> {
         let routes = self.with(InProcess::routes);
         Box::pin(async move { Ok(tower_service::Service::call(&mut routes.ok_or(STOPPED)?, request).await?) })
@@ -231,7 +232,7 @@ impl Services for Running {
 }
 
 /// What a coordinator is started with.
-struct Settings {
+struct CoordinatorSettings {
     log: String,
     config: Config,
     admin: Option<SocketAddr>,
@@ -239,7 +240,7 @@ struct Settings {
     last_branches: LastBranches,
 }
 
-impl Settings {
+impl CoordinatorSettings {
     async fn start(&self) -> Result<Coordinator, EmbeddedError> {
         // First, so that the log is not touched if this fails.
         let admin = match self.admin {
@@ -269,7 +270,7 @@ impl Settings {
     async fn run(
         self,
         mut coordinator: Coordinator,
-        running: Arc<Running>,
+        running: Arc<RunningServices>,
         mut stopping: oneshot::Receiver<()>,
     ) {
         let serve = |services| *running.0.lock() = services;

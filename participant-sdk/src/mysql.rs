@@ -37,14 +37,14 @@ use tokio::sync::Semaphore;
 use self::holders::Telling;
 use self::marker::Anchor;
 use self::prepare::HeldBranches;
-use self::state::Inner;
+use self::state::MysqlDatabase;
 use crate::participant::erased::DynResource;
 use crate::participant::examine::BranchFinding;
 use crate::participant::resource::HookError;
 use crate::participant::throwaway::Throwaway;
 use crate::sql::connections::connections_for;
 use crate::sql::delegate::delegate_hooks;
-use crate::sql::early_votes::Early;
+use crate::sql::early_votes::EarlyVotes;
 use crate::sql::lookup::LookUps;
 use crate::sql::losses::Losses;
 use crate::sql::operation::OperationFuture;
@@ -53,7 +53,7 @@ use crate::sql::register;
 /// A MySQL or MariaDB database as a resource. Cheap to clone; all clones are the same resource.
 #[derive(Clone)]
 pub struct MysqlResource {
-    pub(crate) inner: Arc<Inner>,
+    pub(crate) inner: Arc<MysqlDatabase>,
 }
 
 impl MysqlResource {
@@ -69,9 +69,9 @@ impl MysqlResource {
     pub fn new(name: &str, pool: MySqlPool) -> Result<Self, NameError> {
         let name = ResourceName::new(name)?;
         let turns = connections_for(&pool).saturating_sub(2).max(1);
-        let ages = crate::sql::ages::Ages::of_pool(crate::sql::pool::Source::status(&pool).address);
+        let ages = crate::sql::ages::Ages::of_pool(crate::sql::pool::PoolSource::status(&pool).address);
         Ok(Self {
-            inner: Arc::new_cyclic(|this| Inner {
+            inner: Arc::new_cyclic(|this| MysqlDatabase {
                 this: this.clone(),
                 #[cfg(feature = "executor")]
                 kept_rows: crate::sql::kept_rows::KeptRows::new(),
@@ -87,7 +87,7 @@ impl MysqlResource {
                 owners: sessions::Owners::default(),
                 begun: Arc::default(),
                 held: HeldBranches::default(),
-                early: Early::default(),
+                early: EarlyVotes::default(),
                 detached: sessions::Detached::default(),
                 restarts: restart::Restarts::default(),
                 identified: probes::Identified::default(),

@@ -35,7 +35,7 @@ use crate::postgres::branch::required::{ask, demand};
 use crate::postgres::declared::statement::Statement;
 use crate::postgres::driver::Driver;
 use crate::postgres::install::Tables;
-use crate::postgres::state::Inner;
+use crate::postgres::state::PostgresDatabase;
 use crate::sql::errors::BranchError;
 use crate::sql::handle::PostgresHandle;
 
@@ -160,7 +160,7 @@ impl PostgresHandle {
     /// The transaction cannot commit, so the message must be delivered again.
     pub async fn first_time(&self, consumer: &str, id: impl Display) -> Result<bool, sqlx::Error> {
         let statement = first_time(consumer, &id);
-        self.run_in::<Inner, _, _>(|local| ask(local, statement, NOT_RECORDED)).await
+        self.run_in::<PostgresDatabase, _, _>(|local| ask(local, statement, NOT_RECORDED)).await
     }
 }
 

@@ -31,7 +31,7 @@ use self::driver::{Driver, Pooled, ServicePool};
 use self::owned::options::SessionOptions;
 use self::sessions::primary::own_pool;
 use self::sessions::sql::Identifier;
-use self::state::{Handler, Inner};
+use self::state::{Handler, PostgresDatabase};
 use crate::participant::erased::DynResource;
 use crate::participant::lifecycle::StartError;
 use crate::participant::resource::HookError;
@@ -42,7 +42,7 @@ use crate::sql::register;
 /// A PostgreSQL database as a resource. Cheap to clone; all clones are the same resource. `D` is the service's pool: that
 /// of sqlx, or of another [driver].
 pub struct PostgresResource<D = PgPool> {
-    pub(crate) inner: Arc<Inner>,
+    pub(crate) inner: Arc<PostgresDatabase>,
     driver: PhantomData<fn() -> D>,
 }
 
@@ -82,7 +82,8 @@ impl PostgresResource {
         };
 
         let sessions = ServicePool::of(owned::OwnedSessions::like(&own));
-        let inner = Inner::new(resource, sessions, own, true).following(follower).owning_sessions();
+        let inner =
+            PostgresDatabase::new(resource, sessions, own, true).following(follower).owning_sessions();
         Ok(Self { inner: Arc::new(inner), driver: PhantomData })
     }
 
@@ -138,7 +139,8 @@ impl<D: Driver> PostgresResource<D> {
         let resource = ResourceName::new(name)?;
         match own_pool(PgPoolOptions::new(), url) {
             Ok((own, follower)) => {
-                let inner = Inner::new(resource, ServicePool::new(pool), own, false).following(follower);
+                let inner =
+                    PostgresDatabase::new(resource, ServicePool::new(pool), own, false).following(follower);
                 Ok(Self { inner: Arc::new(inner), driver: PhantomData })
             }
             Err(problem) => Err(StartError::Check { resource, problem }),
@@ -146,7 +148,10 @@ impl<D: Driver> PostgresResource<D> {
     }
 
     fn of(name: ResourceName, pool: D, own: PgPool) -> Self {
-        Self { inner: Arc::new(Inner::new(name, ServicePool::new(pool), own, true)), driver: PhantomData }
+        Self {
+            inner: Arc::new(PostgresDatabase::new(name, ServicePool::new(pool), own, true)),
+            driver: PhantomData,
+        }
     }
 
     /// A pool of sqlx to this database, whose options the resource's own connections have. Services without a pool of sqlx

@@ -33,9 +33,9 @@ use crate::participant::erased::DynResource;
 use crate::participant::resource::{BranchContext, Prepared};
 use crate::sql::ages::Age;
 use crate::sql::backlog::{AsListing, Listing};
-use crate::sql::database::Database;
+use crate::sql::database::SqlDatabase;
 use crate::sql::delegate::delegate_hooks;
-use crate::sql::early_votes::{Early, Slot, Vote};
+use crate::sql::early_votes::{EarlyVotes, Slot, Vote};
 use crate::sql::errors::BranchError;
 
 pub(crate) const SECOND_BRANCH: &str = "the transaction has another branch in this database";
@@ -73,15 +73,15 @@ pub struct Joining {
 }
 
 /// A database that takes lent sessions.
-pub(crate) trait Lender: Listing + DynResource {
-    fn early(&self) -> &Early;
+pub(crate) trait ProxyTarget: Listing + DynResource {
+    fn early(&self) -> &EarlyVotes;
 }
 
 /// Such a database of any kind, as a resource. Cheap to clone.
 #[derive(Clone)]
-pub struct AnyLent(pub(crate) Arc<dyn Lender>);
+pub struct AnyProxied(pub(crate) Arc<dyn ProxyTarget>);
 
-impl AnyLent {
+impl AnyProxied {
     /// Whether a branch has neither voted nor aborted. It would abort if its participant stopped.
     pub fn has_open_branches(&self) -> bool {
         !self.0.early().is_empty()
@@ -94,12 +94,12 @@ impl AnyLent {
 
     /// Starts its probes, unless they run already.
     pub fn start_probes(&self) {
-        self.0.reachability().fitness.start();
+        self.0.reachability().health_probes.start();
     }
 
     /// Why the probes have found it unable to take part.
     pub fn unfit(&self) -> Option<String> {
-        self.0.reachability().fitness.problem()
+        self.0.reachability().health_probes.problem()
     }
 
     /// Fails if the database is known to be down.
@@ -119,13 +119,13 @@ impl AnyLent {
     }
 }
 
-impl AsListing for AnyLent {
+impl AsListing for AnyProxied {
     fn listing(&self) -> &dyn Listing {
         &*self.0
     }
 }
 
-impl fmt::Debug for AnyLent {
+impl fmt::Debug for AnyProxied {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("AnyLent").field(self.0.resource()).finish()
     }
@@ -139,7 +139,7 @@ pub(crate) struct Named {
 
 impl Named {
     pub(crate) async fn new(
-        database: &impl Database,
+        database: &impl SqlDatabase,
         context: &Context,
         is_late_root: bool,
     ) -> Result<Self, BranchError> {
@@ -158,7 +158,7 @@ impl Named {
     /// `age` is the branch's entry among those that have a session.
     pub(crate) async fn enlist(
         self,
-        database: AnyLent,
+        database: AnyProxied,
         age: Age,
         context: &Context,
     ) -> Result<Enlistment, BranchError> {
@@ -179,7 +179,7 @@ pub struct Enlistment {
     pub(crate) branch: BranchContext,
     pub(crate) slot: Slot,
     enlisted: Branch,
-    database: AnyLent,
+    database: AnyProxied,
     enlister: Enlister,
     _age: Age,
 }
@@ -237,4 +237,4 @@ impl fmt::Debug for Enlistment {
     }
 }
 
-delegate_hooks!([] AnyLent);
+delegate_hooks!([] AnyProxied);

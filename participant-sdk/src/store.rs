@@ -76,20 +76,20 @@ pub trait Store: Send + Sync + 'static {
 
 /// A [`Store`] that takes part in transactions. Cheap to clone; all clones are the same resource.
 pub struct StoreResource<S: Store> {
-    inner: Arc<Inner<S>>,
+    inner: Arc<SharedStore<S>>,
 }
 
-struct Inner<S: Store> {
+struct SharedStore<S: Store> {
     pub(crate) name: ResourceName,
     store: S,
     listings: LookUps<(), Arc<Contents>>,
     pub(crate) backlog: Backlog,
     /// The store's label: the random id that identifies it. This process sends it in its registration and its votes.
     label: tokio::sync::OnceCell<String>,
-    state: Mutex<State<S::Change>>,
+    state: Mutex<StoreState<S::Change>>,
 }
 
-struct State<Change> {
+struct StoreState<Change> {
     enlister: Option<Enlister>,
     /// The changes that were added to each branch that has not voted yet. They exist only in memory.
     added: HashMap<(TransactionId, BranchId), Vec<Change>>,
@@ -106,13 +106,13 @@ impl<S: Store> StoreResource<S> {
     /// # Errors
     /// The name must have 1 to 64 characters of `a-z 0-9 - _ .` and start with a letter or digit.
     pub fn new(name: &str, store: S) -> Result<Self, NameError> {
-        let state = State {
+        let state = StoreState {
             enlister: None,
             added: HashMap::new(),
             listed: Arc::default(),
             replaced: BTreeSet::new(),
         };
-        let inner = Inner {
+        let inner = SharedStore {
             name: ResourceName::new(name)?,
             store,
             listings: LookUps::default(),
@@ -159,8 +159,8 @@ impl<S: Store> StoreResource<S> {
     }
 }
 
-impl<S: Store> Inner<S> {
-    fn state(&self) -> MutexGuard<'_, State<S::Change>> {
+impl<S: Store> SharedStore<S> {
+    fn state(&self) -> MutexGuard<'_, StoreState<S::Change>> {
         self.state.lock()
     }
 }

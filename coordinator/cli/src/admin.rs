@@ -24,10 +24,10 @@ use crate::failure::{Failure, StableCode};
 use crate::global::Global;
 use crate::typed::unquoted;
 pub(crate) use overview::Look;
-use token::Token;
+use token::Authorization;
 
 /// A client that sends the token, if there is one, with each call.
-pub(crate) type AdminClient = AdminServiceClient<InterceptedService<Channel, Token>>;
+pub(crate) type AdminClient = AdminServiceClient<InterceptedService<Channel, Authorization>>;
 
 /// A connection to a coordinator's admin service.
 #[derive(Clone, Debug)]
@@ -36,7 +36,7 @@ pub(crate) struct Admin {
     timeout: Duration,
     server: String,
     channel: Channel,
-    token: Token,
+    token: Authorization,
     heard: Heard,
     /// Why our client certificate is not valid now.
     invalid: Option<String>,
@@ -98,7 +98,7 @@ impl Admin {
             }
             _ => server.clone(),
         };
-        let token = Token::of(global, endpoint.uri())?;
+        let token = Authorization::of(global, endpoint.uri())?;
         let cannot_connect = || {
             Failure::new(Exit::CannotConnect, format!("no connection to {server}")).code(ErrorCode::CannotConnect).next(
                 "start your coordinator or gateway, or give its address with --server (port 7601 by default); \

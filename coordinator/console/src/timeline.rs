@@ -70,7 +70,7 @@ fn place(x: f64) -> String {
 
 /// Draws the diagram; `None` if no steps are known.
 pub(super) fn draw(transaction: &v1::Transaction) -> Option<Timeline> {
-    let steps: Vec<Step<'_>> = transaction.steps.iter().filter_map(Step::read).collect();
+    let steps: Vec<TimedStep<'_>> = transaction.steps.iter().filter_map(TimedStep::read).collect();
     let last_step = steps.iter().map(|step| step.at).max()?;
     let age = transaction.age.and_then(|age| Duration::try_from(age).ok()).unwrap_or_default();
     let ended =
@@ -86,7 +86,7 @@ pub(super) fn draw(transaction: &v1::Transaction) -> Option<Timeline> {
         rows.push(Lane { label, title, y, middle: y + ROW / 2.0, bars, marks });
     };
 
-    let whole: Vec<&Step<'_>> = steps.iter().filter(|step| step.branch == 0).collect();
+    let whole: Vec<&TimedStep<'_>> = steps.iter().filter(|step| step.branch == 0).collect();
     let mut bars = vec![axis.bar(Duration::ZERO, decided.unwrap_or(end), "undecided", "undecided")];
     if let Some(decided) = decided {
         bars.push(axis.bar(decided, end, "decided", "decided"));
@@ -95,7 +95,7 @@ pub(super) fn draw(transaction: &v1::Transaction) -> Option<Timeline> {
 
     for branch in &transaction.branches {
         let name = branch.branch.clone().unwrap_or_default();
-        let own: Vec<&Step<'_>> =
+        let own: Vec<&TimedStep<'_>> =
             steps.iter().filter(|step| step.branch == name.id && name.id != 0).collect();
         let at = |step: &str| own.iter().find(|one| one.name == step).map(|one| one.at);
         let finished = own.iter().rev().find(|one| one.name == "finished").map(|one| one.at);
@@ -137,14 +137,14 @@ fn shortened(name: &str) -> String {
     name.chars().take(ROOM - 1).chain(['…']).collect()
 }
 
-struct Step<'a> {
+struct TimedStep<'a> {
     at: Duration,
     name: &'a str,
     branch: u64,
     detail: &'a str,
 }
 
-impl<'a> Step<'a> {
+impl<'a> TimedStep<'a> {
     fn read(step: &'a v1::TransactionStep) -> Option<Self> {
         let at = Duration::try_from(step.at?).ok()?;
         Some(Self { at, name: &step.step, branch: step.branch, detail: &step.detail })
@@ -174,7 +174,7 @@ impl Axis {
         Bar { x: place(x), width: place((self.x(to) - x).max(2.0)), class, title }
     }
 
-    fn marks(&self, steps: &[&Step<'_>]) -> Vec<Mark> {
+    fn marks(&self, steps: &[&TimedStep<'_>]) -> Vec<Mark> {
         steps
             .iter()
             .map(|step| Mark {

@@ -47,12 +47,12 @@ impl Default for FinisherConfig {
 /// Numbers commits and writes their end records. Clones share one task, which ends when the last clone is dropped.
 #[derive(Clone)]
 pub struct Finisher {
-    shared: Arc<Shared>,
+    shared: Arc<FinisherState>,
     /// Stops the task when the last clone is dropped.
     _alive: Arc<Alive>,
 }
 
-struct Shared {
+struct FinisherState {
     log: Arc<dyn DecisionLog>,
     config: FinisherConfig,
     books: Mutex<Books>,
@@ -61,7 +61,7 @@ struct Shared {
     stopped: Notify,
 }
 
-struct Alive(Arc<Shared>);
+struct Alive(Arc<FinisherState>);
 
 impl Drop for Alive {
     fn drop(&mut self) {
@@ -84,14 +84,14 @@ struct Books {
 struct Book {
     last_number: u64,
     numbers: BTreeMap<Gid, u64>,
-    open: BTreeMap<u64, Open>,
+    open: BTreeMap<u64, OpenCommit>,
     /// The mark that was last written.
     mark: u64,
     listed: BTreeSet<Gid>,
 }
 
 #[derive(Debug)]
-struct Open {
+struct OpenCommit {
     gid: Gid,
     /// For how many periods it has been unfinished.
     periods: u32,
@@ -106,7 +106,7 @@ impl fmt::Debug for Finisher {
 impl Finisher {
     /// Starts the task that writes end records, on the current tokio runtime.
     pub fn start(log: Arc<dyn DecisionLog>, config: FinisherConfig) -> Self {
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(FinisherState {
             log,
             config,
             books: Mutex::default(),
@@ -173,7 +173,7 @@ impl Finisher {
     }
 }
 
-impl Shared {
+impl FinisherState {
     fn books(&self) -> MutexGuard<'_, Books> {
         self.books.lock()
     }
@@ -207,11 +207,11 @@ impl Shared {
     }
 }
 
-async fn run(shared: Arc<Shared>) {
+async fn run(shared: Arc<FinisherState>) {
     keep_running("the writer of end records", || write_regularly(&shared)).await;
 }
 
-async fn write_regularly(shared: &Shared) {
+async fn write_regularly(shared: &FinisherState) {
     loop {
         tokio::select! {
             () = tokio::time::sleep(shared.config.period) => {}
@@ -230,7 +230,7 @@ impl Book {
         }
         self.last_number += 1;
         self.numbers.insert(gid, self.last_number);
-        self.open.insert(self.last_number, Open { gid, periods: 0 });
+        self.open.insert(self.last_number, OpenCommit { gid, periods: 0 });
         self.last_number
     }
 

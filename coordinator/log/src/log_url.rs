@@ -15,22 +15,22 @@ use crate::config_error::ConfigError;
 /// The URL of a decision log. `Display`, `Debug` and the serialised form leave out the password, and show nothing of an
 /// invalid address.
 #[derive(Clone, PartialEq, Eq, Deserialize)]
-#[serde(from = "Written")]
+#[serde(from = "WrittenUrls")]
 pub struct LogUrl(String);
 
 /// How a log is written in a settings file: one address, or a list.
 #[derive(Deserialize)]
 #[serde(untagged)]
-enum Written {
+enum WrittenUrls {
     One(String),
     Several(Vec<String>),
 }
 
-impl From<Written> for LogUrl {
-    fn from(written: Written) -> Self {
+impl From<WrittenUrls> for LogUrl {
+    fn from(written: WrittenUrls) -> Self {
         match written {
-            Written::One(url) => Self(url),
-            Written::Several(urls) => Self::of_servers(&urls),
+            WrittenUrls::One(url) => Self(url),
+            WrittenUrls::Several(urls) => Self::of_servers(&urls),
         }
     }
 }

@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 pub use self::faults::MemoryFaults;
-use self::operators::Kept;
+use self::operators::HeuristicRow;
 use self::past::Past;
 use super::notes::{Note, NoteChanges, Notes, REMOVED_KEPT};
 use super::{
@@ -37,28 +37,28 @@ use super::{
 #[derive(Clone, Debug)]
 pub struct MemoryLog {
     cluster: Cluster,
-    shared: Arc<Shared>,
+    shared: Arc<MemoryStore>,
 }
 
 #[derive(Debug, Default)]
-struct Shared {
-    state: Mutex<State>,
+struct MemoryStore {
+    state: Mutex<MemoryTables>,
     faults: MemoryFaults,
     /// Closed by a hold.
     gate: tokio::sync::RwLock<()>,
 }
 
 // The gate has no data that a panic could leave half changed.
-impl std::panic::RefUnwindSafe for Shared {}
+impl std::panic::RefUnwindSafe for MemoryStore {}
 
 #[derive(Debug, Default)]
-struct State {
+struct MemoryTables {
     floor: Floor,
     incarnations: BTreeMap<Incarnation, Run>,
-    decisions: BTreeMap<Gid, Row>,
+    decisions: BTreeMap<Gid, DecisionRow>,
     stragglers: BTreeMap<Gid, Incarnation>,
     undecided: BTreeMap<Gid, (UndecidedRecord, SystemTime)>,
-    heuristics: BTreeMap<(Gid, BranchId), Kept>,
+    heuristics: BTreeMap<(Gid, BranchId), HeuristicRow>,
     audit: Vec<AuditEntry>,
     /// The content of each, and when it was written.
     notes: BTreeMap<String, (Vec<u8>, Instant)>,
@@ -76,7 +76,7 @@ impl Default for Floor {
 }
 
 #[derive(Debug)]
-struct Row {
+struct DecisionRow {
     record: DecisionRecord,
     number: u64,
     decided_at: SystemTime,
@@ -123,19 +123,19 @@ impl MemoryLog {
         &self.shared.faults
     }
 
-    fn state(&self) -> Result<MutexGuard<'_, State>, DecisionLogError> {
+    fn state(&self) -> Result<MutexGuard<'_, MemoryTables>, DecisionLogError> {
         self.shared.faults.check()?;
         Ok(self.shared.state())
     }
 }
 
-impl Shared {
-    fn state(&self) -> MutexGuard<'_, State> {
+impl MemoryStore {
+    fn state(&self) -> MutexGuard<'_, MemoryTables> {
         self.state.lock()
     }
 }
 
-impl State {
+impl MemoryTables {
     fn write(&mut self, incarnation: Incarnation, proposal: &Proposal) -> ProposalResult {
         let DecisionRecord { id, decision, .. } = proposal.record;
         if let Err(problem) = codec::DecisionColumns::of(proposal) {
@@ -159,7 +159,7 @@ impl State {
         if decision == Decision::Abort && self.is_doubted(id.incarnation) {
             return ProposalResult::Doubted;
         }
-        let row = Row {
+        let row = DecisionRow {
             record: proposal.record.clone(),
             number: proposal.number,
             decided_at: SystemTime::now(),
@@ -169,7 +169,7 @@ impl State {
         ProposalResult::Won
     }
 
-    fn is_finished(&self, row: &Row) -> bool {
+    fn is_finished(&self, row: &DecisionRow) -> bool {
         let run = self.incarnations.get(&row.record.id.incarnation);
         let is_passed = run.is_some_and(|run| run.recovered || row.number <= run.finished_through);
         (row.number == 0 || is_passed) && !self.stragglers.contains_key(&row.record.id.gid)
@@ -364,7 +364,7 @@ impl DecisionLog for MemoryLog {
             state.decisions.remove(gid);
         }
         state.undecided.retain(|gid, _| *gid > floor);
-        let State { stragglers, decisions, .. } = &mut *state;
+        let MemoryTables { stragglers, decisions, .. } = &mut *state;
         stragglers.retain(|gid, _| *gid > floor || decisions.contains_key(gid));
         Ok(doomed.len() as u64)
     }
@@ -490,7 +490,7 @@ impl DecisionLog for MemoryLog {
 
 #[derive(Debug)]
 struct MemoryWriter {
-    shared: Arc<Shared>,
+    shared: Arc<MemoryStore>,
     spent: bool,
 }
 

@@ -98,12 +98,12 @@ pub struct LogWriter {
 
 /// Closes the queue when the last clone is dropped.
 struct Handle {
-    shared: Arc<Shared>,
+    shared: Arc<WriterState>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
 }
 
 /// State shared by lanes and handles.
-pub(super) struct Shared {
+pub(super) struct WriterState {
     log: Arc<dyn DecisionLog>,
     config: WriterConfig,
     queue: Queue,
@@ -136,7 +136,7 @@ impl LogWriter {
 
     /// As [`start`](Self::start); `meter` is called for each batch.
     pub fn start_measured(log: Arc<dyn DecisionLog>, config: WriterConfig, meter: Meter) -> Self {
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(WriterState {
             queue: Queue::new(config.queue_rows),
             prepare_records: PrepareRecords::new(config.undecided_rows, config.undecided_always),
             connected: AtomicUsize::new(0),
@@ -251,7 +251,7 @@ impl Drop for Handle {
     }
 }
 
-impl Shared {
+impl WriterState {
     /// Answers all waiting proposals with unknown.
     fn give_up_waiting(&self) {
         drop(self.queue.take_all());

@@ -10,7 +10,7 @@ use crate::error::ServiceError;
 
 /// What is counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Kind {
+pub(super) enum UsageKind {
     Connection,
     /// A pipeline, or the stream of a participant.
     Stream,
@@ -21,14 +21,14 @@ pub(super) enum Kind {
 pub(super) struct Usage {
     connections_max: usize,
     streams_max: usize,
-    used: Mutex<HashMap<(Kind, String), usize>>,
+    used: Mutex<HashMap<(UsageKind, String), usize>>,
 }
 
 /// Something counted. Dropping it makes room.
 #[derive(Debug)]
 pub(crate) struct Place {
     usage: Arc<Usage>,
-    of: (Kind, String),
+    of: (UsageKind, String),
 }
 
 impl Usage {
@@ -44,10 +44,10 @@ impl Usage {
     ///
     /// # Errors
     /// The identity is at its limit.
-    pub(super) fn take(self: &Arc<Self>, name: &str, kind: Kind) -> Result<Place, ServiceError> {
+    pub(super) fn take(self: &Arc<Self>, name: &str, kind: UsageKind) -> Result<Place, ServiceError> {
         let (limit, what) = match kind {
-            Kind::Connection => (self.connections_max, "this identity has too many connections"),
-            Kind::Stream => (self.streams_max, "this identity has too many streams"),
+            UsageKind::Connection => (self.connections_max, "this identity has too many connections"),
+            UsageKind::Stream => (self.streams_max, "this identity has too many streams"),
         };
         let of = (kind, name.to_owned());
         let mut used = self.used.lock();
@@ -80,14 +80,14 @@ mod tests {
     fn one_identity_at_its_limit_leaves_room_for_others() {
         let config = Config { identity_streams_max: 2, ..Config::default() };
         let usage = Arc::new(Usage::new(&config));
-        let one = usage.take("shop", Kind::Stream).unwrap();
-        let _two = usage.take("shop", Kind::Stream).unwrap();
-        let refused = usage.take("shop", Kind::Stream).unwrap_err();
+        let one = usage.take("shop", UsageKind::Stream).unwrap();
+        let _two = usage.take("shop", UsageKind::Stream).unwrap();
+        let refused = usage.take("shop", UsageKind::Stream).unwrap_err();
         assert!(refused.to_string().contains("too many streams"), "{refused}");
-        usage.take("orders", Kind::Stream).unwrap();
-        usage.take("shop", Kind::Connection).unwrap();
+        usage.take("orders", UsageKind::Stream).unwrap();
+        usage.take("shop", UsageKind::Connection).unwrap();
         drop(one);
-        usage.take("shop", Kind::Stream).unwrap();
+        usage.take("shop", UsageKind::Stream).unwrap();
         assert_eq!(usage.used.lock().len(), 1, "nothing is kept for those who left");
     }
 }

@@ -56,7 +56,7 @@ const REASON_CHARS_MAX: usize = 512;
 
 /// The operator who asks for an act.
 #[derive(Clone, Debug)]
-struct Caller {
+struct Actor {
     /// The name of the token, or the name that the caller gave.
     who: String,
     /// The caller's address and interface.
@@ -65,19 +65,19 @@ struct Caller {
 
 /// Why an act is refused. Nothing happened.
 #[derive(Clone, Debug)]
-struct Refusal {
+struct ActionRefusal {
     code: ErrorCode,
     message: String,
 }
 
-impl Refusal {
+impl ActionRefusal {
     fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self { code, message: message.into() }
     }
 }
 
-impl From<Refusal> for ServiceError {
-    fn from(Refusal { code, message }: Refusal) -> Self {
+impl From<ActionRefusal> for ServiceError {
+    fn from(ActionRefusal { code, message }: ActionRefusal) -> Self {
         Self::Act { code, message }
     }
 }
@@ -88,9 +88,9 @@ enum End {
     /// It was done. The text is one sentence.
     Done(String),
     /// The log or a database refused it. Nothing happened.
-    Refused(Refusal),
+    Refused(ActionRefusal),
     /// It failed, and may have happened in part.
-    Failed(Refusal),
+    Failed(ActionRefusal),
 }
 
 impl End {
@@ -114,13 +114,13 @@ struct Proposal {
     /// The transaction's heuristic outcome after the act.
     heuristic: Option<HeuristicOutcome>,
     /// What to do, or why it is refused.
-    work: Result<Work, Refusal>,
+    work: Result<Work, ActionRefusal>,
 }
 
 impl Proposal {
     /// A refused act.
     fn refused(title: String, code: ErrorCode, message: impl Into<String>) -> Self {
-        let work = Err(Refusal::new(code, message));
+        let work = Err(ActionRefusal::new(code, message));
         Self { title, steps: Vec::new(), risk: String::new(), heuristic: None, work }
     }
 }
@@ -157,7 +157,7 @@ impl Admin {
 }
 
 /// The caller of a request. Viewers are refused.
-fn caller<T>(request: &Request<T>, said: &str) -> Result<Caller, ServiceError> {
+fn caller<T>(request: &Request<T>, said: &str) -> Result<Actor, ServiceError> {
     let said = said.trim();
     if said.chars().count() > WHO_CHARS_MAX || said.contains('\0') {
         return Err(ServiceError::malformed("who", "at most 128 characters are allowed, and no zero byte"));
@@ -174,7 +174,7 @@ fn caller<T>(request: &Request<T>, said: &str) -> Result<Caller, ServiceError> {
         let message = format!("{who} is a viewer, who may not change anything");
         return Err(ServiceError::Act { code: ErrorCode::PermissionDenied, message });
     }
-    Ok(Caller { who, origin })
+    Ok(Actor { who, origin })
 }
 
 /// The operator's reason. It is stored in the audit, and with an abort that the act causes.

@@ -17,19 +17,19 @@ use super::health::gauges;
 use crate::admin::{Admin, Latest};
 use crate::lifecycle::Lifecycle;
 use crate::metrics::exposition::{self, Page};
-use crate::metrics::health::{self, Report};
+use crate::metrics::health::{self, ProbeAnswer};
 use crate::metrics::histogram::{Histogram, to_float};
 use crate::metrics::shards::{ABORTS, Ended, Phase};
 use crate::metrics::{Metrics, OF_GATEWAY, Shed};
 use crate::registry::Registry;
 use crate::shard::Shards;
-use crate::shard::log_client::Journal;
+use crate::shard::log_client::LogClient;
 
 /// What monitoring reads.
 #[derive(Clone)]
 pub(crate) struct Monitoring {
     pub(crate) metrics: Metrics,
-    pub(crate) journal: Journal,
+    pub(crate) journal: LogClient,
     pub(crate) shards: Arc<Shards>,
     pub(crate) registry: Arc<Registry>,
     pub(crate) lifecycle: Arc<Lifecycle>,
@@ -72,14 +72,14 @@ async fn metrics(
 }
 
 async fn live(State(monitoring): State<Arc<Monitoring>>) -> Response {
-    told(&Report::live(monitoring.lifecycle.failure()))
+    told(&ProbeAnswer::live(monitoring.lifecycle.failure()))
 }
 
 async fn ready(State(monitoring): State<Arc<Monitoring>>) -> Response {
-    told(&Report::ready(health::not_ready(&monitoring.lifecycle)))
+    told(&ProbeAnswer::ready(health::not_ready(&monitoring.lifecycle)))
 }
 
-fn told(report: &Report) -> Response {
+fn told(report: &ProbeAnswer) -> Response {
     let status = if report.is_good() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     let body = serde_json::to_string(report).unwrap_or_default();
     let headers = [(header::CONTENT_TYPE, "application/json"), (header::CACHE_CONTROL, "no-store")];

@@ -34,35 +34,35 @@ impl Expected {
 #[derive(Debug, Default)]
 pub(super) struct Calls {
     next: AtomicU64,
-    waiting: Mutex<HashMap<u64, Waiting>>,
+    waiting: Mutex<HashMap<u64, OpenQuestion>>,
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct OpenQuestion {
     session: Arc<Session>,
     expected: Expected,
     answer: oneshot::Sender<Answer>,
 }
 
 impl Calls {
-    /// A poisoned lock is harmless: each statement leaves the map valid.
-    fn waiting(&self) -> MutexGuard<'_, HashMap<u64, Waiting>> {
+    fn waiting(&self) -> MutexGuard<'_, HashMap<u64, OpenQuestion>> {
         self.waiting.lock()
     }
 
     /// Registers a call before it is sent.
-    pub(super) fn begin(self: &Arc<Self>, session: &Arc<Session>, expected: Expected) -> Call {
+    pub(super) fn begin(self: &Arc<Self>, session: &Arc<Session>, expected: Expected) -> QuestionGuard {
         let id = self.next.fetch_add(1, Ordering::Relaxed) + 1;
         let (sender, answer) = oneshot::channel();
-        let waiting = Waiting { session: Arc::clone(session), expected, answer: sender };
+        let waiting = OpenQuestion { session: Arc::clone(session), expected, answer: sender };
         self.waiting().insert(id, waiting);
-        Call { calls: Arc::clone(self), id, session: Arc::clone(session), answer }
+        QuestionGuard { calls: Arc::clone(self), id, session: Arc::clone(session), answer }
     }
 
     /// Passes an answer to the call that expects it from that session. Returns whether there is one.
     pub(super) fn answered(&self, session: &Arc<Session>, id: u64, answer: Answer) -> bool {
         let mut waiting = self.waiting();
-        let is_meant = |waits: &Waiting| Arc::ptr_eq(&waits.session, session) && waits.expected.is(&answer);
+        let is_meant =
+            |waits: &OpenQuestion| Arc::ptr_eq(&waits.session, session) && waits.expected.is(&answer);
         if !waiting.get(&id).is_some_and(is_meant) {
             return false;
         }
@@ -74,14 +74,14 @@ impl Calls {
 
 /// One call. Dropping it removes it.
 #[derive(Debug)]
-pub(super) struct Call {
+pub(super) struct QuestionGuard {
     calls: Arc<Calls>,
     id: u64,
     session: Arc<Session>,
     answer: oneshot::Receiver<Answer>,
 }
 
-impl Call {
+impl QuestionGuard {
     /// Its id on the wire.
     pub(super) fn id(&self) -> u64 {
         self.id
@@ -97,7 +97,7 @@ impl Call {
     }
 }
 
-impl Drop for Call {
+impl Drop for QuestionGuard {
     fn drop(&mut self) {
         self.calls.waiting().remove(&self.id);
     }

@@ -9,7 +9,7 @@ use pactum_proto::v1::coordinator_message::Message as Down;
 use uuid::Uuid;
 
 use super::*;
-use crate::send_queue::{Drain, Outbox, OutboxLimits};
+use crate::send_queue::{Drain, SendQueue, SendQueueLimits};
 use crate::wire::ToParticipant;
 
 /// Time limit for answers that are expected. Tests of silent participants use a shorter one.
@@ -55,8 +55,8 @@ struct Peer {
 
 impl Peer {
     async fn attach(registry: &Registry, number: u8) -> Self {
-        let limits = OutboxLimits { messages_max: 16, bytes_max: 1024 * 1024 };
-        let (outbox, messages) = Outbox::new(limits);
+        let limits = SendQueueLimits { messages_max: 16, bytes_max: 1024 * 1024 };
+        let (outbox, messages) = SendQueue::new(limits);
         let session = Session::scripted(instance(number), &[&bank()], outbox);
         registry.attach(&session).await.unwrap();
         Self { session, messages }

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use pactum_core::vote::AbortReason;
 use pactum_proto::failure::sqlstate;
 use pactum_proto::v1;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::resources::ResourceMeter;
@@ -37,11 +37,6 @@ struct Group {
     message: Arc<str>,
 }
 
-/// Locks a mutex and ignores poisoning. That is safe because every change leaves the data valid.
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
-}
-
 impl Aborts {
     /// Counts an aborted transaction. `at` is the resource whose branch caused the abort, if any.
     pub(crate) fn aborted(&self, reason: &AbortReason, at: Option<&ResourceMeter>) {
@@ -50,7 +45,7 @@ impl Aborts {
             at.map(|meter| Arc::clone(&meter.name)),
             sqlstate(reason).unwrap_or_default().to_owned(),
         );
-        let mut groups = lock(&self.groups);
+        let mut groups = self.groups.lock();
         if groups.len() >= GROUPS_MAX && !groups.contains_key(&key) {
             return;
         }
@@ -66,7 +61,7 @@ impl Aborts {
 
     /// The aborts of the last hour.
     pub(crate) fn recent(&self) -> Vec<v1::AbortGroup> {
-        let mut groups = lock(&self.groups);
+        let mut groups = self.groups.lock();
         groups.retain(|_, group| {
             group.periods.retain(|(start, _)| start.elapsed() < RECENT);
             !group.periods.is_empty()

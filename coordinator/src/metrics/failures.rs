@@ -15,7 +15,6 @@ use pactum_timers::coordinator::{FAILURES_KEPT, FAILURES_SPAN};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::aborts::lock;
 use super::resources::ResourceMeter;
 
 /// Fewer failures can be bad luck, such as a quick restart of the server.
@@ -120,7 +119,7 @@ impl Failures {
         count: impl FnOnce(&mut Series),
     ) {
         let (is_urgent, now) = (failure::is_urgent(kind, reason), Instant::now());
-        let (key, mut all) = ((Arc::clone(&meter.name), is_urgent), lock(&self.0));
+        let (key, mut all) = ((Arc::clone(&meter.name), is_urgent), self.0.lock());
         let earlier = all.remove(&key).filter(|it| !it.has_ended() && now - it.last_at < FAILURES_KEPT.get());
         let mut series = earlier.unwrap_or_else(|| Series {
             meter: Arc::clone(meter),
@@ -144,18 +143,18 @@ impl Failures {
 
     /// Forgets the series that something else explains or has cured.
     pub(crate) fn forget(&self, is_meant: impl Fn(&Series) -> bool) {
-        lock(&self.0).retain(|_, series| !series.has_ended() && !is_meant(series));
+        self.0.lock().retain(|_, series| !series.has_ended() && !is_meant(series));
     }
 
     /// Whether anything has failed so lately that a commit at another coordinator would change the list.
     pub(crate) fn is_counting(&self) -> bool {
-        lock(&self.0).values().any(|series| !series.has_ended())
+        self.0.lock().values().any(|series| !series.has_ended())
     }
 
     /// The series that are problems. A transaction fails in all of its resources, but one cause is listed only once.
     pub(crate) fn problems(&self) -> Vec<Series> {
         let mut all: Vec<_> =
-            lock(&self.0).values().filter(|it| !it.has_ended() && it.is_problem()).cloned().collect();
+            self.0.lock().values().filter(|it| !it.has_ended() && it.is_problem()).cloned().collect();
         all.sort_by_key(|series| Reverse((series.is_urgent, series.is_located)));
 
         let mut listed = BTreeSet::new();

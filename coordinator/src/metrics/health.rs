@@ -68,7 +68,7 @@ fn has_ended(task: &str) -> String {
 
 /// The answer to a probe.
 #[derive(Debug, Serialize)]
-pub(crate) struct Report {
+pub(crate) struct ProbeAnswer {
     /// `live`, `ready`, or `not live`, `not ready`.
     status: &'static str,
     /// Why it is not live or ready.
@@ -76,7 +76,7 @@ pub(crate) struct Report {
     reasons: Vec<String>,
 }
 
-impl Report {
+impl ProbeAnswer {
     pub(crate) fn live(failed: Option<&str>) -> Self {
         match failed {
             None => Self { status: "live", reasons: Vec::new() },

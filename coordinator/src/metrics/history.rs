@@ -23,14 +23,14 @@ pub(crate) struct History(Arc<Mutex<VecDeque<v1::HistorySample>>>);
 
 /// Counters at one moment.
 #[derive(Debug)]
-struct Seen {
+struct Totals {
     committed: u64,
     aborted: u64,
     commits: Option<Counts>,
     appends: Option<Counts>,
 }
 
-impl Seen {
+impl Totals {
     fn now(metrics: &Metrics) -> Self {
         let shards = metrics.shards().clone();
         let count = |ended| shards.iter().map(|shard| shard.count_of(ended)).sum::<u64>();
@@ -72,10 +72,10 @@ impl History {
         // If the process was stopped for a while, the next sample covers that time.
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         ticks.tick().await;
-        let mut before = Seen::now(&metrics);
+        let mut before = Totals::now(&metrics);
         loop {
             ticks.tick().await;
-            let now = Seen::now(&metrics);
+            let now = Totals::now(&metrics);
             let in_doubt = metrics.shards().iter().map(|shard| shard.in_doubt()).sum();
             self.add(now.since(&before, in_doubt));
             before = now;
@@ -121,13 +121,13 @@ mod tests {
         let shard = metrics.of_shard();
         shard.ended(Ended::Committed);
         shard.took(Phase::Commit, Duration::from_secs(9));
-        let before = Seen::now(&metrics);
+        let before = Totals::now(&metrics);
         for _ in 0..3 {
             shard.ended(Ended::Committed);
             shard.took(Phase::Commit, Duration::from_millis(2));
         }
         shard.aborted(&AbortReason::new(AbortKind::Requested, ""));
-        let sample = Seen::now(&metrics).since(&before, 7);
+        let sample = Totals::now(&metrics).since(&before, 7);
         assert_eq!((sample.committed, sample.aborted, sample.in_doubt), (3, 1, 7));
         let p99 = Duration::try_from(sample.commit_p99.unwrap()).unwrap();
         assert!((Duration::from_millis(1)..=Duration::from_micros(2500)).contains(&p99), "{p99:?}");

@@ -8,7 +8,6 @@ use std::time::Duration;
 use parking_lot::{Mutex, RwLock};
 use tokio::time::Instant;
 
-use super::aborts::lock;
 use super::add;
 
 /// Limit of resources with metrics of their own. Each may cost a few dozen series. Further ones are counted together
@@ -20,7 +19,7 @@ const OTHER: &str = "_other";
 
 /// A question and its answer, between coordinator and participant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Call {
+pub(crate) enum CallKind {
     PrepareCommit,
     PrepareReadOnly,
     PrepareAbort,
@@ -42,7 +41,7 @@ pub(crate) enum Call {
     Inquiry,
 }
 
-impl Call {
+impl CallKind {
     const ALL: [(Self, &'static str, &'static str); 19] = [
         (Self::PrepareCommit, "prepare", "commit"),
         (Self::PrepareReadOnly, "prepare", "read_only"),
@@ -70,7 +69,7 @@ impl Call {
 #[derive(Debug)]
 pub(crate) struct ResourceMeter {
     pub(crate) name: Arc<str>,
-    calls: [AtomicU64; Call::ALL.len()],
+    calls: [AtomicU64; CallKind::ALL.len()],
     /// Branches that were sent a decision and have not ended.
     unfinished: AtomicI64,
     /// Branches of committed transactions that have written, here or elsewhere.
@@ -83,7 +82,7 @@ pub(crate) struct ResourceMeter {
 
 impl ResourceMeter {
     fn new(name: &Arc<str>) -> Arc<Self> {
-        let calls = [const { AtomicU64::new(0) }; Call::ALL.len()];
+        let calls = [const { AtomicU64::new(0) }; CallKind::ALL.len()];
         Arc::new(Self {
             name: Arc::clone(name),
             calls,
@@ -105,14 +104,14 @@ impl ResourceMeter {
 
     /// A commit counts from the first of these calls after it, so that commits need not read the clock.
     pub(super) fn has_committed_within(&self, time: Duration) -> bool {
-        let (commits, mut noticed) = (self.successes().0, lock(&self.noticed));
+        let (commits, mut noticed) = (self.successes().0, self.noticed.lock());
         if commits > noticed.0 {
             *noticed = (commits, Instant::now());
         }
         commits > 0 && noticed.1.elapsed() < time
     }
 
-    pub(crate) fn count(&self, call: Call) {
+    pub(crate) fn count(&self, call: CallKind) {
         add(&self.calls[call as usize], 1);
     }
 
@@ -128,7 +127,7 @@ impl ResourceMeter {
 
     /// All calls: question, answer and count.
     pub(crate) fn calls(&self) -> impl Iterator<Item = (&'static str, &'static str, u64)> + '_ {
-        let counted = Call::ALL
+        let counted = CallKind::ALL
             .iter()
             .map(|(call, op, code)| (*op, *code, self.calls[*call as usize].load(Ordering::Relaxed)));
         counted.filter(|(_, _, count)| *count > 0)
@@ -164,7 +163,7 @@ mod tests {
 
     #[test]
     fn every_call_stands_at_its_own_place() {
-        for (place, (call, op, code)) in Call::ALL.iter().enumerate() {
+        for (place, (call, op, code)) in CallKind::ALL.iter().enumerate() {
             assert_eq!(*call as usize, place, "{op} {code}");
         }
     }
@@ -175,9 +174,9 @@ mod tests {
         for number in 0..RESOURCES_MAX {
             resources.meter(&format!("db{number}"));
         }
-        resources.meter("one-more").count(Call::EnlistOk);
-        resources.meter("and-another").count(Call::EnlistOk);
-        resources.meter("db7").count(Call::EnlistOk);
+        resources.meter("one-more").count(CallKind::EnlistOk);
+        resources.meter("and-another").count(CallKind::EnlistOk);
+        resources.meter("db7").count(CallKind::EnlistOk);
         let all = resources.all();
         assert_eq!(all.len(), RESOURCES_MAX + 1);
         assert_eq!(all[OTHER].calls().collect::<Vec<_>>(), [("enlist", "ok", 2)]);

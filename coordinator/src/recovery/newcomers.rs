@@ -16,12 +16,12 @@ const LOOKED_FOR_MAX: usize = 1024;
 
 #[derive(Debug, Default)]
 pub(crate) struct Newcomers {
-    state: Mutex<State>,
+    state: Mutex<NewcomersState>,
     asked: Notify,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct NewcomersState {
     /// A heartbeat has read the log after these had started.
     looked_for: BTreeSet<Incarnation>,
     waiting: Vec<oneshot::Sender<()>>,

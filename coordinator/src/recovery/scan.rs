@@ -34,7 +34,7 @@ use crate::lifecycle::Lifecycle;
 use crate::observe::{Observer, Step};
 use crate::registry::Registry;
 use crate::shard::Shards;
-use crate::shard::log_client::Journal;
+use crate::shard::log_client::LogClient;
 
 /// Commits in a page. More makes the statement and its memory larger; this takes a few milliseconds.
 const PAGE: u32 = 1000;
@@ -48,7 +48,7 @@ const LOOK_PART: u32 = 20;
 /// The progress of reading unrecovered incarnations.
 #[derive(Debug)]
 pub(super) struct Scan {
-    journal: Journal,
+    journal: LogClient,
     shards: Arc<Shards>,
     registry: Arc<Registry>,
     lifecycle: Arc<Lifecycle>,
@@ -66,7 +66,7 @@ pub(super) struct Scan {
     /// Incarnations of which our share was read to the end.
     driven: BTreeSet<Incarnation>,
     /// Incarnations of which our share was read in part.
-    driving: BTreeMap<Incarnation, Progress>,
+    driving: BTreeMap<Incarnation, ScanPosition>,
     /// Incarnations of which our share was reported as read.
     told: BTreeSet<Incarnation>,
     pace: Pace,
@@ -77,7 +77,7 @@ pub(super) struct Scan {
 
 /// How far our share of an incarnation was read. All commits up to there are being driven.
 #[derive(Clone, Copy, Debug, Default)]
-struct Progress {
+struct ScanPosition {
     after: Option<u64>,
     commits: usize,
 }
@@ -296,7 +296,7 @@ impl Scan {
         }
     }
 
-    fn progress(&self, incarnation: Incarnation) -> Progress {
+    fn progress(&self, incarnation: Incarnation) -> ScanPosition {
         self.driving.get(&incarnation).copied().unwrap_or_default()
     }
 
@@ -313,7 +313,7 @@ impl Scan {
             self.journal.finisher.recovered(&ids).await?;
         }
         let commits = self.progress(incarnation).commits + share.len();
-        self.driving.insert(incarnation, Progress { after, commits });
+        self.driving.insert(incarnation, ScanPosition { after, commits });
         self.pace.told(self.moving(&share), Instant::now());
         for commit in share {
             self.shards.recover(commit.record);

@@ -14,14 +14,14 @@ use crate::metrics::Metrics;
 use crate::observe::Observer;
 use crate::registry::Registry;
 use crate::shard::Shards;
-use crate::shard::log_client::Journal;
+use crate::shard::log_client::LogClient;
 
 /// The health service's name for recovery. Its status is *not serving* while a record cannot be read.
 const RECOVERY_HEALTH: &str = "pactum.recovery";
 
 /// Reads unfinished commits and hands them to the shards. It is a separate task, so that it never delays heartbeats.
 pub(crate) struct Takeover {
-    pub(crate) journal: Journal,
+    pub(crate) journal: LogClient,
     pub(crate) shards: Arc<Shards>,
     pub(crate) registry: Arc<Registry>,
     pub(crate) lifecycle: Arc<Lifecycle>,

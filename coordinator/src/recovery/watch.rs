@@ -18,11 +18,11 @@ pub(super) struct Watch {
     /// about the others, which may have been paused too.
     look_max: Duration,
     last_look: Option<Instant>,
-    seen: HashMap<Incarnation, Seen>,
+    seen: HashMap<Incarnation, LastHeartbeat>,
 }
 
 #[derive(Debug)]
-struct Seen {
+struct LastHeartbeat {
     beats: u64,
     still_for: Duration,
 }
@@ -43,7 +43,7 @@ impl Watch {
                 Some(before) if before.beats == other.beats => before.still_for + since,
                 Some(_) | None => Duration::ZERO,
             };
-            seen.insert(other.incarnation, Seen { beats: other.beats, still_for });
+            seen.insert(other.incarnation, LastHeartbeat { beats: other.beats, still_for });
         }
         self.seen = seen;
         let lapsed = self.seen.iter().filter(|(_, seen)| seen.still_for >= self.still_max);

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use crate::access::caller::Caller;
 use crate::error::ServiceError;
 use crate::metrics::{Metrics, Reject};
-use crate::send_queue::{BATCH_MESSAGES_MAX, NotTaken, Outbox};
+use crate::send_queue::{BATCH_MESSAGES_MAX, NotTaken, SendQueue};
 use crate::status::kind::{host_of, plain_name};
 use crate::status::note::Attached;
 use crate::wire::{self, Hello, Refused, Registration, ToParticipant};
@@ -32,7 +32,7 @@ pub(crate) struct Session {
     pub(crate) attached_at: Instant,
     /// The same by the calendar.
     attached_since: SystemTime,
-    pub(crate) outbox: Outbox<ToParticipant>,
+    pub(crate) outbox: SendQueue<ToParticipant>,
     features: Vec<i32>,
     /// The number of its refused messages.
     refused: AtomicU64,
@@ -54,7 +54,7 @@ impl Session {
         hello: &Hello,
         peer: String,
         caller: Option<Caller>,
-        outbox: Outbox<ToParticipant>,
+        outbox: SendQueue<ToParticipant>,
         metrics: Metrics,
     ) -> Self {
         Self {
@@ -205,7 +205,7 @@ impl Session {
     pub(crate) fn scripted(
         instance: InstanceId,
         resources: &[&ResourceName],
-        outbox: Outbox<ToParticipant>,
+        outbox: SendQueue<ToParticipant>,
     ) -> std::sync::Arc<Self> {
         let registered = |name: &&ResourceName| ((*name).clone(), Registration::default());
         let hello = Hello {

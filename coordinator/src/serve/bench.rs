@@ -19,7 +19,7 @@ use uuid::Uuid;
 use super::Coordinator;
 pub use crate::decision_log::columns::Columns;
 use crate::registry::session::Session;
-use crate::send_queue::{Drain, Outbox, OutboxLimits};
+use crate::send_queue::{Drain, SendQueue, SendQueueLimits};
 use crate::shard::reply::ReplyTo;
 use crate::shard::{Input, Request};
 use crate::wire::{ToApplication, ToParticipant};
@@ -46,7 +46,7 @@ pub struct ShardLoop<'a> {
     coordinator: &'a Coordinator,
     incarnation: Incarnation,
     in_flight: Arc<Semaphore>,
-    application: Outbox<ToApplication>,
+    application: SendQueue<ToApplication>,
     answers: Messages<ToApplication>,
     participants: [(Branch, Messages<ToParticipant>); 2],
     drawn: u64,
@@ -85,11 +85,11 @@ impl<'a> ShardLoop<'a> {
     /// Never: the names of the resources are valid.
     pub async fn attach(coordinator: &'a Coordinator) -> Result<Self, PeerUnheard> {
         let incarnation = incarnation(coordinator).ok_or(PeerUnheard)?;
-        let limits = OutboxLimits { messages_max: usize::MAX, bytes_max: usize::MAX };
-        let (application, answers) = Outbox::new(limits);
+        let limits = SendQueueLimits { messages_max: usize::MAX, bytes_max: usize::MAX };
+        let (application, answers) = SendQueue::new(limits);
         let mut participants = Vec::with_capacity(2);
         for number in 1..=2 {
-            let (outbox, messages) = Outbox::new(limits);
+            let (outbox, messages) = SendQueue::new(limits);
             let resource = ResourceName::new(&format!("bank-{number}")).expect("it is a plain name");
             let instance = InstanceId::from_uuid(Uuid::from_u128(u128::from(number)));
             let session = Session::scripted(instance, &[&resource], outbox);

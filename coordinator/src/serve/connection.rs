@@ -312,7 +312,7 @@ impl Connected for Connection {
 
 /// Limits shared by all connections of one port.
 #[derive(Clone, Debug)]
-pub(crate) struct Limits {
+pub(crate) struct PortLimits {
     /// Limit of connections. Further ones wait in the listener's backlog.
     pub(crate) connections: Arc<Semaphore>,
     /// How long a connection may take to send its first bytes.
@@ -331,7 +331,7 @@ pub(crate) type Connections = BoxStream<'static, io::Result<Connection>>;
 pub(crate) struct Socket {
     pub(crate) address: SocketAddr,
     /// Begins to accept connections.
-    pub(crate) accept: Box<dyn FnOnce(Limits) -> Connections + Send>,
+    pub(crate) accept: Box<dyn FnOnce(PortLimits) -> Connections + Send>,
 }
 
 impl Socket {
@@ -343,7 +343,7 @@ impl Socket {
     }
 }
 
-fn incoming<L: Listener>(listener: L, limits: Limits) -> Connections {
+fn incoming<L: Listener>(listener: L, limits: PortLimits) -> Connections {
     let connections = stream::unfold((listener, limits), |(mut listener, limits)| async move {
         loop {
             let Ok(permit) = Arc::clone(&limits.connections).acquire_owned().await else {

@@ -29,7 +29,7 @@ use crate::examiner::Examiner;
 use crate::lifecycle::Lifecycle;
 use crate::metrics::{History, Metrics, not_ready};
 use crate::registry::Registry;
-use crate::send_queue::{BATCH_MESSAGES_MAX, OutboxLimits};
+use crate::send_queue::{BATCH_MESSAGES_MAX, SendQueueLimits};
 use crate::service::attach::SessionContext;
 use crate::service::decisions::Decisions;
 use crate::service::latest_commits::LatestCommits;
@@ -42,8 +42,8 @@ use crate::service::transactions::Transactions;
 use crate::service::visibility::Visibility;
 use crate::service::{STREAM_BYTES_MAX, UNARY_BYTES_MAX, http};
 use crate::shard::history::STEPS_MAX;
-use crate::shard::log_client::Journal;
-use crate::shard::{Admission, Backlog, Gauge, Holders, Owners, Shard, Shards, TransactionProgress};
+use crate::shard::log_client::LogClient;
+use crate::shard::{Admission, Backlog, Gauge, Holders, OpenByIdentity, Shard, Shards, TransactionProgress};
 use crate::stalls::Stalls;
 use crate::tasks::Tasks;
 use crate::wire;
@@ -51,7 +51,7 @@ use crate::wire;
 /// What all tasks share.
 #[derive(Clone)]
 pub(super) struct Parts {
-    pub(super) journal: Journal,
+    pub(super) journal: LogClient,
     pub(super) shards: Arc<Shards>,
     pub(super) registry: Arc<Registry>,
     pub(super) lifecycle: Arc<Lifecycle>,
@@ -65,7 +65,7 @@ pub(super) struct Parts {
 
 pub(super) fn start_shards(
     config: &Config,
-    journal: &Journal,
+    journal: &LogClient,
     registry: &Arc<Registry>,
     lifecycle: &Arc<Lifecycle>,
     tasks: &Tasks,
@@ -100,7 +100,7 @@ pub(super) fn start_shards(
                 Timestamp::from_origin(origin.elapsed()),
             ),
             open_max: config.transactions_open_max.div_ceil(config.shards),
-            owners: Owners::new(config.identity_transactions_max.div_ceil(config.shards)),
+            owners: OpenByIdentity::new(config.identity_transactions_max.div_ceil(config.shards)),
             admission: Admission::new(config.shards, config.pipeline_in_flight_max),
             origin,
             waiting: HashMap::default(),
@@ -194,7 +194,7 @@ impl Parts {
         // The limits of a pipeline bound its answers, plus a reserve of one batch. Welcomes come on top: a peer that
         // leaves another batch of them unread does not read at all.
         let answers = config.pipeline_in_flight_max.saturating_add(2 * BATCH_MESSAGES_MAX);
-        let answers = OutboxLimits { messages_max: answers, bytes_max: usize::MAX };
+        let answers = SendQueueLimits { messages_max: answers, bytes_max: usize::MAX };
         let limits = wire::Limits {
             timeout_default: config.timeout_default,
             timeout_max: config.timeout_max,
@@ -212,7 +212,7 @@ impl Parts {
 
     pub(super) fn participants(&self, config: &Config) -> Participants {
         let limits =
-            OutboxLimits { messages_max: config.outbox_messages_max, bytes_max: config.outbox_bytes_max };
+            SendQueueLimits { messages_max: config.outbox_messages_max, bytes_max: config.outbox_bytes_max };
         let sessions = SessionContext {
             log: Arc::clone(&self.journal.log),
             shards: Arc::clone(&self.shards),

@@ -23,7 +23,7 @@ use tonic::service::Routes;
 use tonic::transport::server::{Router, Server as Builder};
 use tonic_health::pb::health_server::{Health, HealthServer};
 
-use super::connection::{Connections, Limits, Socket, holder_in, peer_in};
+use super::connection::{Connections, PortLimits, Socket, holder_in, peer_in};
 use super::{ServeError, tls};
 use crate::access;
 use crate::admin::Admin;
@@ -221,8 +221,8 @@ const CONNECTION_WINDOW: u32 = 8 * 1024 * 1024;
 const PENDING_RESETS_MAX: usize = 20;
 
 /// The limits of one port's connections.
-fn limits(config: &Config, tasks: &Tasks) -> Limits {
-    Limits {
+fn limits(config: &Config, tasks: &Tasks) -> PortLimits {
+    PortLimits {
         connections: Arc::new(Semaphore::new(config.connections_max.min(Semaphore::MAX_PERMITS))),
         handshake_timeout: config.handshake_timeout,
         // The same as for a peer that does not answer pings, which HTTP/1.1 does not have.

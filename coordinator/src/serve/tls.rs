@@ -28,7 +28,7 @@ use crate::certificate::{self, Certificate, Purpose};
 use crate::config::{Config, Tls, to_text};
 use crate::decision_log::causes::chain;
 use crate::metrics::{Metrics, OF_GATEWAY};
-use crate::rate_limit::Seldom;
+use crate::rate_limit::RateLimit;
 use crate::service::http::Authorities;
 
 /// How often to warn again of certificates that expire soon, in looks: once a day.
@@ -81,7 +81,7 @@ pub(super) struct Current {
     tokens: bool,
     timeout: Duration,
     now: Arc<RwLock<Arc<Files>>>,
-    warnings: Arc<Seldom>,
+    warnings: Arc<RateLimit>,
 }
 
 impl Current {

@@ -31,7 +31,7 @@ use crate::lifecycle::{Lifecycle, Standing};
 use crate::metrics::{Metrics, Shed};
 use crate::registry::session::Session;
 use crate::registry::{Absence, Registry, known_commits};
-use crate::send_queue::Outbox;
+use crate::send_queue::SendQueue;
 use crate::shard::reply::ReplyTo;
 use crate::shard::{Input, Request, Shards};
 use crate::stalls::Stalls;
@@ -61,7 +61,7 @@ impl SessionContext {
     pub(crate) async fn serve(
         self,
         mut inbound: Inbound<ParticipantMessage>,
-        outbox: Outbox<ToParticipant>,
+        outbox: SendQueue<ToParticipant>,
         peer: String,
         caller: Option<Caller>,
     ) {

@@ -36,7 +36,7 @@ pub(crate) use self::answers::refused;
 use self::answers::{Refusal, name, outcome};
 use self::owners::Heard;
 pub(crate) use self::owners::{Authorities, Owners};
-use self::requests::{Abort, Ask, Begin, Commit, Draw, Submit, details, enlisted_in, read, traced};
+use self::requests::{Abort, Ask, BeginBody, Commit, Draw, Submit, details, enlisted_in, read, traced};
 use crate::access::caller::Caller;
 use crate::given_id::GivenId;
 
@@ -105,7 +105,7 @@ async fn draw(State(owners): State<Owners>, from: Parts, body: Bytes) -> Answer 
 }
 
 async fn begin(State(owners): State<Owners>, from: Parts, body: Bytes) -> Answer {
-    let Begin { name, labels, timeout_seconds: timeout, request_id, separate_branches } = read(&body)?;
+    let BeginBody { name, labels, timeout_seconds: timeout, request_id, separate_branches } = read(&body)?;
     let mut request = Request::new(v1::BeginRequest {
         details: Some(details(name, labels, &from)),
         timeout,

@@ -11,7 +11,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::attach::SessionContext;
 use crate::access::caller::Caller;
-use crate::send_queue::{Drain, Outbox, OutboxLimits};
+use crate::send_queue::{Drain, SendQueue, SendQueueLimits};
 use crate::serve::connection::peer;
 use crate::tasks::Tasks;
 use crate::wire::{Inbound, ToParticipant};
@@ -19,7 +19,7 @@ use crate::wire::{Inbound, ToParticipant};
 #[derive(Clone, Debug)]
 pub(crate) struct Participants {
     pub(crate) sessions: SessionContext,
-    pub(crate) limits: OutboxLimits,
+    pub(crate) limits: SendQueueLimits,
     pub(crate) tasks: Tasks,
 }
 
@@ -32,7 +32,7 @@ impl Participants {
         caller: Option<Caller>,
     ) -> Result<Response<Drain<ToParticipant>>, Status> {
         self.sessions.lifecycle.serves()?;
-        let (outbox, drain) = Outbox::new(self.limits);
+        let (outbox, drain) = SendQueue::new(self.limits);
         self.tasks.spawn(self.sessions.clone().serve(inbound, outbox, peer, caller));
         Ok(self.sessions.lifecycle.outages.with_patience(drain))
     }

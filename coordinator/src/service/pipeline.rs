@@ -15,7 +15,7 @@ use super::transactions::Transactions;
 use crate::access::caller::{self, Caller};
 use crate::error::ServiceError;
 use crate::lifecycle::Standing;
-use crate::send_queue::{Drain, Outbox, OutboxLimits};
+use crate::send_queue::{Drain, SendQueue, SendQueueLimits};
 use crate::shard::reply::ReplyTo;
 use crate::shard::{Input, Request};
 use crate::wire::{self, Call, Inbound, PipelineEntry, ToApplication};
@@ -23,7 +23,7 @@ use crate::wire::{self, Call, Inbound, PipelineEntry, ToApplication};
 /// What all pipelines share.
 #[derive(Clone, Debug)]
 pub(crate) struct PipelineContext {
-    pub(crate) limits: OutboxLimits,
+    pub(crate) limits: SendQueueLimits,
     pub(crate) in_flight_max: usize,
 }
 
@@ -38,7 +38,7 @@ impl Transactions {
         releases: bool,
     ) -> Result<Response<Drain<ToApplication>>, Status> {
         self.lifecycle.serves()?;
-        let (outbox, drain) = Outbox::new(self.pipelines.limits);
+        let (outbox, drain) = SendQueue::new(self.pipelines.limits);
         let in_flight = InFlight::new(self.pipelines.in_flight_max);
         let pipeline = Pipeline { transactions: self.clone(), outbox, in_flight, caller, releases };
         self.tasks.spawn(pipeline.serve(inbound));
@@ -48,7 +48,7 @@ impl Transactions {
 
 struct Pipeline {
     transactions: Transactions,
-    outbox: Outbox<ToApplication>,
+    outbox: SendQueue<ToApplication>,
     in_flight: InFlight,
     caller: Option<Caller>,
     releases: bool,
@@ -122,7 +122,7 @@ impl Pipeline {
         Ok(())
     }
 
-    fn read(&self, (call_id, call): PipelineEntry) -> Read {
+    fn read(&self, (call_id, call): PipelineEntry) -> ConvertedCall {
         let transactions = &self.transactions;
         let name = transactions.shards.draw_request();
         let event = transactions
@@ -134,11 +134,11 @@ impl Pipeline {
                 Some((caller, gid)) => caller.owns(gid).map(|()| call),
                 None => Ok(call),
             });
-        Read { call_id, name, event }
+        ConvertedCall { call_id, name, event }
     }
 
-    fn input(&self, call: Read, permit: OwnedSemaphorePermit) -> Option<(Gid, Input)> {
-        let Read { call_id, name, event } = call;
+    fn input(&self, call: ConvertedCall, permit: OwnedSemaphorePermit) -> Option<(Gid, Input)> {
+        let ConvertedCall { call_id, name, event } = call;
         let to = ReplyTo::Pipeline { call_id, permit, outbox: self.outbox.clone() };
         match event {
             Ok(None) => {
@@ -158,7 +158,7 @@ impl Pipeline {
 }
 
 /// A call that was read, converted.
-struct Read {
+struct ConvertedCall {
     call_id: u64,
     name: RequestId,
     /// `None` for a description.

@@ -90,7 +90,7 @@ const NEWEST: f64 = 0.3;
 
 /// The state of a shard's queues at one turn.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Seen {
+pub(super) struct QueueLengths {
     /// Inputs of open transactions that waited before this turn.
     pub(super) inputs: usize,
     /// Calls that waited before this turn. 0 while new transactions are shed, since each call is then answered at once.
@@ -223,7 +223,7 @@ impl Admission {
     }
 
     /// Takes the measurements of a turn, before anything is admitted in it.
-    pub(super) fn turn(&mut self, now: Timestamp, seen: Seen) {
+    pub(super) fn turn(&mut self, now: Timestamp, seen: QueueLengths) {
         let backlog = seen.unanswered + seen.calls + seen.inputs / INPUTS_PER_TRANSACTION;
         let answered = seen.answered.saturating_sub(self.answered);
         let interval = &mut self.interval;

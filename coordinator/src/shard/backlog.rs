@@ -82,13 +82,13 @@ impl Order {
 
 /// A session that has received an order. Later sessions of the same instance are different ones.
 #[derive(Clone, Copy, Debug)]
-struct Holder {
+struct Recipient {
     instance: InstanceId,
     attached_at: std::time::Instant,
     until: Timestamp,
 }
 
-impl Holder {
+impl Recipient {
     fn new(session: &Session, now: Timestamp) -> Self {
         let Session { instance, attached_at, .. } = *session;
         Self { instance, attached_at, until: now + IN_HAND_MAX.get() }
@@ -110,7 +110,7 @@ pub(crate) struct Backlog {
     /// The latest attempt of each waiting order.
     waiting: HashMap<(Gid, BranchId), u32>,
     /// The sessions that have an unanswered order of a storm.
-    in_hand: HashMap<(Gid, BranchId), Vec<Holder>>,
+    in_hand: HashMap<(Gid, BranchId), Vec<Recipient>>,
     next_look: Option<Instant>,
     paced_max: usize,
     fresh_max: usize,
@@ -150,7 +150,7 @@ impl Backlog {
             let holders = self.in_hand.entry(order.key()).or_default();
             // Keeps only the latest session of an instance, so that reconnects do not accumulate.
             holders.retain(|holder| holder.instance != session.instance);
-            holders.push(Holder::new(session, now));
+            holders.push(Recipient::new(session, now));
         }
     }
 
@@ -222,7 +222,7 @@ mod tests {
 
     use super::*;
     use crate::registry::Registry;
-    use crate::send_queue::{Drain, Outbox, OutboxLimits};
+    use crate::send_queue::{Drain, SendQueue, SendQueueLimits};
 
     fn bank() -> ResourceName {
         ResourceName::new("bank-a").unwrap()
@@ -234,7 +234,7 @@ mod tests {
 
     /// Attaches a participant that reads nothing.
     async fn attach(registry: &Registry, number: u128) -> (std::sync::Arc<Session>, Drain<ToParticipant>) {
-        let (outbox, unread) = Outbox::new(OutboxLimits { messages_max: 16, bytes_max: 1 << 20 });
+        let (outbox, unread) = SendQueue::new(SendQueueLimits { messages_max: 16, bytes_max: 1 << 20 });
         let session = Session::scripted(instance(number), &[&bank()], outbox);
         registry.attach(&session).await.unwrap();
         (session, unread)

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::history::PastStep;
 use super::inspect::Inspect;
-use super::progress::InDoubt;
+use super::progress::InDoubtCounts;
 use super::reply::ReplyTo;
 use crate::error::ServiceError;
 use crate::wire::Reply;
@@ -34,7 +34,7 @@ pub(crate) enum Input {
     /// An operator's query of the steps of a transaction.
     Steps(Gid, oneshot::Sender<Vec<PastStep>>),
     /// An operator's query of the transactions in doubt, and of the given ones.
-    InDoubt(Arc<[Gid]>, oneshot::Sender<InDoubt>),
+    InDoubt(Arc<[Gid]>, oneshot::Sender<InDoubtCounts>),
     /// Asks which of these transactions an outage has stalled.
     Stalled(Arc<[Gid]>, oneshot::Sender<Stalled>),
 }
@@ -308,7 +308,7 @@ impl Shards {
     }
 
     /// The transactions in doubt of each shard, and the given ones if they are open here.
-    pub(crate) async fn in_doubt(&self, gids: Arc<[Gid]>) -> Result<Vec<InDoubt>, ServiceError> {
+    pub(crate) async fn in_doubt(&self, gids: Arc<[Gid]>) -> Result<Vec<InDoubtCounts>, ServiceError> {
         self.ask_all(|reply| Input::InDoubt(Arc::clone(&gids), reply)).await
     }
 

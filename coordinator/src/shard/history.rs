@@ -23,7 +23,7 @@ const SHOWN_LAST: usize = 48;
 
 /// The kind of a step; see `TransactionStep` in `admin.proto`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum StepKind {
     Begun,
     Enlisted,
     PrepareSent,
@@ -35,7 +35,7 @@ pub(crate) enum Kind {
     Finished,
 }
 
-impl Kind {
+impl StepKind {
     const fn name(self) -> &'static str {
         match self {
             Self::Begun => "begun",
@@ -84,7 +84,7 @@ struct Entry {
     gid: Gid,
     /// Microseconds since the shards' origin.
     at: u64,
-    kind: Kind,
+    kind: StepKind,
     /// 0 for a step of the whole transaction.
     branch: u64,
     detail: Detail,
@@ -105,12 +105,12 @@ pub(crate) struct PastStep {
 
 /// The ring buffer.
 #[derive(Debug)]
-pub(super) struct History {
+pub(super) struct StepHistory {
     entries: VecDeque<Entry>,
     max: usize,
 }
 
-impl History {
+impl StepHistory {
     /// A history of up to `max` steps.
     pub(super) fn new(max: usize) -> Self {
         Self { entries: VecDeque::new(), max: max.max(1) }
@@ -120,7 +120,7 @@ impl History {
     pub(super) fn note(
         &mut self,
         gid: Gid,
-        kind: Kind,
+        kind: StepKind,
         branch: Option<BranchId>,
         detail: Detail,
         now: Timestamp,
@@ -168,15 +168,20 @@ mod tests {
         Gid::from_uuid(Uuid::from_u128(number))
     }
 
-    fn entry(of: u128, second: u64, kind: Kind, detail: Detail) -> Entry {
+    fn entry(of: u128, second: u64, kind: StepKind, detail: Detail) -> Entry {
         Entry { gid: gid(of), at: second * 1_000_000, kind, branch: 0, detail }
     }
 
     #[test]
     fn the_oldest_step_makes_room_for_the_newest() {
-        let mut history = History::new(3);
+        let mut history = StepHistory::new(3);
         for second in 0..5 {
-            history.push(entry(u128::from(second % 2), second, Kind::Sent, Detail::Attempt(&"commit", 2)));
+            history.push(entry(
+                u128::from(second % 2),
+                second,
+                StepKind::Sent,
+                Detail::Attempt(&"commit", 2),
+            ));
         }
         assert_eq!(history.entries.len(), 3);
         let steps = history.of(gid(0), None);
@@ -186,9 +191,9 @@ mod tests {
 
     #[test]
     fn of_a_long_course_the_first_and_the_last_steps_are_shown() {
-        let mut history = History::new(1000);
+        let mut history = StepHistory::new(1000);
         for second in 0..200 {
-            history.push(entry(7, second, Kind::Failed, Detail::Text("no".into())));
+            history.push(entry(7, second, StepKind::Failed, Detail::Text("no".into())));
         }
         let steps = history.of(gid(7), Some(Timestamp::ORIGIN));
         let seconds: Vec<u64> = steps.iter().map(|step| step.at.as_secs()).collect();

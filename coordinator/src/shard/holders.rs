@@ -29,7 +29,7 @@ const TIDY_EVERY: Duration = Duration::from_secs(1);
 const ASKED_KEPT: Duration = Duration::from_mins(5);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Progress {
+enum HolderState {
     Working,
     Failed,
     Ended,
@@ -39,7 +39,7 @@ enum Progress {
 #[derive(Clone, Copy, Debug)]
 struct Holder {
     instance: InstanceId,
-    progress: Progress,
+    progress: HolderState,
     /// Until this time, the decision is withheld from other instances.
     until: Timestamp,
 }
@@ -76,9 +76,9 @@ impl Holders {
     /// that is still working.
     pub(super) fn sent(&mut self, order: &Order, sessions: &Sessions, now: Timestamp) {
         let Some(instance) = order.target(sessions).map(|session| session.instance) else { return };
-        let new = Holder { instance, progress: Progress::Working, until: now + LEFT_TO_HOLDER.get() };
+        let new = Holder { instance, progress: HolderState::Working, until: now + LEFT_TO_HOLDER.get() };
         let holder = self.by_branch.entry(order.key()).or_insert(new);
-        if holder.instance != instance || holder.progress != Progress::Working {
+        if holder.instance != instance || holder.progress != HolderState::Working {
             *holder = new;
         }
     }
@@ -87,7 +87,7 @@ impl Holders {
     /// instances may now try.
     pub(super) fn failed(&mut self, gid: Gid, branch: BranchId, from: InstanceId, now: Timestamp) {
         if let Some(holder) = self.by_branch.get_mut(&(gid, branch)).filter(|it| it.instance == from) {
-            (holder.progress, holder.until) = (Progress::Failed, now);
+            (holder.progress, holder.until) = (HolderState::Failed, now);
         }
     }
 
@@ -97,7 +97,7 @@ impl Holders {
         if !has_copies {
             self.by_branch.remove(&(gid, branch));
         } else if let Some(holder) = self.by_branch.get_mut(&(gid, branch)) {
-            (holder.progress, holder.until) = (Progress::Ended, now + STALE_LIST.get());
+            (holder.progress, holder.until) = (HolderState::Ended, now + STALE_LIST.get());
         }
     }
 
@@ -106,7 +106,7 @@ impl Holders {
     pub(super) fn is_held(&self, gid: Gid, branch: BranchId, sessions: &Sessions, now: Timestamp) -> bool {
         self.by_branch.get(&(gid, branch)).is_some_and(|holder| {
             now < holder.until
-                && (holder.progress == Progress::Ended || sessions.by_instance(holder.instance).is_some())
+                && (holder.progress == HolderState::Ended || sessions.by_instance(holder.instance).is_some())
         })
     }
 

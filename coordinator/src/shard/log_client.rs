@@ -43,7 +43,7 @@ const HEURISTICS_MAX: usize = 16_384;
 
 /// The access to the log that all shards share.
 #[derive(Clone, Debug)]
-pub(crate) struct Journal {
+pub(crate) struct LogClient {
     pub(crate) log: Arc<dyn DecisionLog>,
     pub(crate) writer: LogWriter,
     pub(crate) finisher: Finisher,
@@ -60,7 +60,7 @@ enum Keep {
     Finished(TransactionId),
 }
 
-impl Journal {
+impl LogClient {
     pub(crate) fn start(
         log: Arc<dyn DecisionLog>,
         writer: LogWriter,
@@ -121,7 +121,7 @@ fn settle_number(finisher: &Finisher, answer: &writer::Answer) {
 
 /// The journal of one shard.
 pub(crate) struct ShardJournal {
-    journal: Journal,
+    journal: LogClient,
     reply: writer::Reply,
     look_ups: mpsc::UnboundedSender<LookUp>,
     /// Each comes before the answer to its look-up.

@@ -13,13 +13,13 @@ type Mark = [u8; 3];
 
 /// Counts by mark. Calls without an identity are not counted.
 #[derive(Debug)]
-pub(crate) struct Owners {
+pub(crate) struct OpenByIdentity {
     max: usize,
     open: HashMap<Mark, usize, RandomState>,
     by_gid: HashMap<Gid, Mark, RandomState>,
 }
 
-impl Owners {
+impl OpenByIdentity {
     /// `max` is the limit for each identity.
     pub(crate) fn new(max: usize) -> Self {
         Self { max, open: HashMap::default(), by_gid: HashMap::default() }
@@ -68,7 +68,7 @@ mod tests {
     #[test]
     fn only_who_has_much_less_than_others_is_modest() {
         let (one, other) = (Some([0, 0, 7]), Some([0, 0, 8]));
-        let mut owners = Owners::new(1000);
+        let mut owners = OpenByIdentity::new(1000);
         for number in 0..100 {
             owners.opened(Gid::from_uuid(Uuid::from_u128(number)), one);
         }
@@ -87,7 +87,7 @@ mod tests {
     fn one_identity_at_its_limit_leaves_room_for_others() {
         let gid = |number| Gid::from_uuid(Uuid::from_u128(number));
         let (one, other) = (Some([0, 0, 7]), Some([0, 0, 8]));
-        let mut owners = Owners::new(2);
+        let mut owners = OpenByIdentity::new(2);
         owners.opened(gid(1), one);
         assert!(!owners.is_full(one));
         owners.opened(gid(2), one);

@@ -24,11 +24,11 @@ use pactum_core::time::Timestamp;
 use pactum_core::vote::Vote;
 use smallvec::SmallVec;
 
-use super::history::{Detail, History, Kind, PastStep};
-use crate::metrics::{Call, Ended, Metrics, Phase, ResourceMeter, ShardMeter};
+use super::history::{Detail, PastStep, StepHistory, StepKind};
+use crate::metrics::{CallKind, Ended, Metrics, Phase, ResourceMeter, ShardMeter};
 use crate::trace::Tracer;
 use doubts::Doubts;
-pub(crate) use doubts::InDoubt;
+pub(crate) use doubts::InDoubtCounts;
 use traced::{Spans, Traced};
 
 /// The most resource names with a cached meter. There are usually as many as databases; the limit protects against ever
@@ -42,7 +42,7 @@ pub(crate) struct TransactionProgress {
     /// Enlistments that the core has not answered yet, in order.
     enlisting: VecDeque<(RequestId, Gid, Branch)>,
     doubts: Doubts,
-    history: History,
+    history: StepHistory,
     meters: HashMap<ResourceName, Arc<ResourceMeter>, RandomState>,
     meter: Arc<ShardMeter>,
     metrics: Metrics,
@@ -175,7 +175,7 @@ impl TransactionProgress {
             open: HashMap::default(),
             enlisting: VecDeque::new(),
             doubts: Doubts::default(),
-            history: History::new(steps_max),
+            history: StepHistory::new(steps_max),
             meters: HashMap::default(),
             meter: metrics.of_shard(),
             metrics: metrics.clone(),
@@ -227,7 +227,7 @@ impl TransactionProgress {
         meter
     }
 
-    fn count(&mut self, resource: &ResourceName, call: Call) {
+    fn count(&mut self, resource: &ResourceName, call: CallKind) {
         if let Some(meter) = self.meters.get(resource) {
             meter.count(call);
         } else {
@@ -235,7 +235,7 @@ impl TransactionProgress {
         }
     }
 
-    fn note(&mut self, gid: Gid, kind: Kind, branch: Option<BranchId>, detail: Detail, now: Timestamp) {
+    fn note(&mut self, gid: Gid, kind: StepKind, branch: Option<BranchId>, detail: Detail, now: Timestamp) {
         // Thousands of calls would push all other steps out of the history.
         if !branch.is_some_and(BranchId::is_for_call) {
             self.history.note(gid, kind, branch, detail, now);
@@ -250,15 +250,17 @@ impl TransactionProgress {
             Event::VoteReceived { id, branch, vote } => {
                 let refusal;
                 let (call, detail, how, error) = match vote {
-                    Vote::Commit(_) => (Call::PrepareCommit, Detail::Plain("commit"), "commit", None),
-                    Vote::ReadOnly => (Call::PrepareReadOnly, Detail::Plain("read-only"), "read-only", None),
+                    Vote::Commit(_) => (CallKind::PrepareCommit, Detail::Plain("commit"), "commit", None),
+                    Vote::ReadOnly => {
+                        (CallKind::PrepareReadOnly, Detail::Plain("read-only"), "read-only", None)
+                    }
                     Vote::Abort(reason) => {
                         refusal = reason.without_values().message;
-                        (Call::PrepareAbort, Detail::Text(Arc::clone(&refusal)), "abort", Some(&*refusal))
+                        (CallKind::PrepareAbort, Detail::Text(Arc::clone(&refusal)), "abort", Some(&*refusal))
                     }
                 };
                 self.count(&branch.resource, call);
-                if call == Call::PrepareAbort {
+                if call == CallKind::PrepareAbort {
                     self.voted_no(id.gid, &branch.resource);
                 }
                 // After its vote a branch keeps its locks until it learns the decision.
@@ -271,7 +273,7 @@ impl TransactionProgress {
                 self.trace(id.gid, |traced, spans| {
                     traced.end("prepare", Some(branch.id), how, error, spans, now);
                 });
-                self.note(id.gid, Kind::Voted, Some(branch.id), detail, now);
+                self.note(id.gid, StepKind::Voted, Some(branch.id), detail, now);
             }
             Event::BranchFinished { id, branch, outcome } => {
                 self.branch_finished(id.gid, branch.id, outcome, now);
@@ -294,7 +296,7 @@ impl TransactionProgress {
             Event::EnlistRequested { id, branch, request, .. } => {
                 self.enlisting.push_back((*request, id.gid, branch.clone()));
             }
-            Event::InquiryReceived { branch, .. } => self.count(&branch.resource, Call::Inquiry),
+            Event::InquiryReceived { branch, .. } => self.count(&branch.resource, CallKind::Inquiry),
             Event::BeginRequested { id, details, .. }
             | Event::CommitRequested { id, details, .. }
             | Event::SubmitRequested { id, details, .. } => self.trace_beneath(id.gid, &details.traceparent),
@@ -336,11 +338,11 @@ impl TransactionProgress {
         let Some(progress) = self.open.get_mut(&gid) else { return };
         let Some(Asked { meter, attempt, .. }) = progress.asked(branch) else { return };
         let (meter, attempt) = (Arc::clone(meter), *attempt);
-        meter.count(Call::PrepareNotAttached);
+        meter.count(CallKind::PrepareNotAttached);
         progress.failed_at = Some(meter);
         if attempt.is_power_of_two() {
             let detail = Detail::Plain("no instance that can prepare it is attached");
-            self.note(gid, Kind::Failed, Some(branch), detail, now);
+            self.note(gid, StepKind::Failed, Some(branch), detail, now);
         }
     }
 
@@ -355,52 +357,54 @@ impl TransactionProgress {
         let asked = progress.branches.swap_remove(place);
         asked.meter.owes_no_more();
         let (call, detail) = match (committing, outcome) {
-            (true, BranchOutcome::Committed) => (Call::CommitFinished, "committed"),
-            (false, BranchOutcome::Aborted) => (Call::AbortFinished, "aborted"),
-            (true, BranchOutcome::Aborted) => (Call::CommitHeuristic, "aborted, against the decision"),
-            (false, BranchOutcome::Committed) => (Call::AbortHeuristic, "committed, against the decision"),
-            (true, BranchOutcome::Heuristic(how)) => (Call::CommitHeuristic, heuristic(*how)),
-            (false, BranchOutcome::Heuristic(how)) => (Call::AbortHeuristic, heuristic(*how)),
+            (true, BranchOutcome::Committed) => (CallKind::CommitFinished, "committed"),
+            (false, BranchOutcome::Aborted) => (CallKind::AbortFinished, "aborted"),
+            (true, BranchOutcome::Aborted) => (CallKind::CommitHeuristic, "aborted, against the decision"),
+            (false, BranchOutcome::Committed) => {
+                (CallKind::AbortHeuristic, "committed, against the decision")
+            }
+            (true, BranchOutcome::Heuristic(how)) => (CallKind::CommitHeuristic, heuristic(*how)),
+            (false, BranchOutcome::Heuristic(how)) => (CallKind::AbortHeuristic, heuristic(*how)),
         };
         asked.meter.count(call);
-        if call == Call::CommitFinished {
+        if call == CallKind::CommitFinished {
             asked.meter.committed(progress.has_written());
         }
         let name = if committing { "commit" } else { "abort" };
-        let error = matches!(call, Call::CommitHeuristic | Call::AbortHeuristic).then_some(detail);
+        let error = matches!(call, CallKind::CommitHeuristic | CallKind::AbortHeuristic).then_some(detail);
         self.trace(gid, |traced, spans| traced.end(name, Some(branch), detail, error, spans, now));
-        self.note(gid, Kind::Finished, Some(branch), Detail::Plain(detail), now);
+        self.note(gid, StepKind::Finished, Some(branch), Detail::Plain(detail), now);
     }
 
     fn branch_failed(&mut self, gid: Gid, branch: BranchId, error: &Arc<str>, now: Timestamp) {
         let Some(progress) = self.open.get(&gid) else { return };
         let Some(Asked { meter, attempt, .. }) = progress.asked(branch) else { return };
         let committing = progress.stage == Stage::Committing;
-        meter.count(if committing { Call::CommitFailed } else { Call::AbortFailed });
+        meter.count(if committing { CallKind::CommitFailed } else { CallKind::AbortFailed });
         if attempt.is_power_of_two() {
-            self.note(gid, Kind::Failed, Some(branch), Detail::Text(Arc::clone(error)), now);
+            self.note(gid, StepKind::Failed, Some(branch), Detail::Text(Arc::clone(error)), now);
         }
     }
 
     fn register_answered(&mut self, gid: Gid, branch: BranchId, answer: &RegisterAnswer, now: Timestamp) {
         let (call, kind, detail) = match answer {
             RegisterAnswer::Committed => {
-                (Call::RegisterCommitted, Kind::Decided, "commit, by its own database")
+                (CallKind::RegisterCommitted, StepKind::Decided, "commit, by its own database")
             }
             RegisterAnswer::Aborted(_) => {
-                (Call::RegisterAborted, Kind::Decided, "abort, by its own database")
+                (CallKind::RegisterAborted, StepKind::Decided, "abort, by its own database")
             }
             RegisterAnswer::Unknown => {
-                (Call::RegisterUnknown, Kind::Failed, "its own database could not be asked")
+                (CallKind::RegisterUnknown, StepKind::Failed, "its own database could not be asked")
             }
             RegisterAnswer::Forgotten => {
-                (Call::RegisterForgotten, Kind::Failed, "its own database has forgotten it")
+                (CallKind::RegisterForgotten, StepKind::Failed, "its own database has forgotten it")
             }
         };
         if let Some(asked) = self.open.get(&gid).and_then(|progress| progress.asked(branch)) {
             asked.meter.count(call);
             self.trace(gid, |traced, spans| {
-                let error = (kind == Kind::Failed).then_some(detail);
+                let error = (kind == StepKind::Failed).then_some(detail);
                 traced.end("prepare", Some(branch), detail, error, spans, now);
             });
             self.note(gid, kind, Some(branch), Detail::Plain(detail), now);
@@ -415,20 +419,22 @@ impl TransactionProgress {
         now: Timestamp,
     ) {
         let (kind, detail, stands) = match result {
-            ProposalResult::Won => (Kind::Decided, decided(proposed), Some(proposed)),
+            ProposalResult::Won => (StepKind::Decided, decided(proposed), Some(proposed)),
             ProposalResult::Lost(record) if record.id != id => {
-                (Kind::Decided, "abort: its gid belongs to another transaction", Some(Decision::Abort))
+                (StepKind::Decided, "abort: its gid belongs to another transaction", Some(Decision::Abort))
             }
             ProposalResult::Lost(record) if record.decision == Decision::Commit => {
-                (Kind::Decided, "commit, which was already in the log", Some(Decision::Commit))
+                (StepKind::Decided, "commit, which was already in the log", Some(Decision::Commit))
             }
             ProposalResult::Lost(_) => {
-                (Kind::Decided, "abort, which was already in the log", Some(Decision::Abort))
+                (StepKind::Decided, "abort, which was already in the log", Some(Decision::Abort))
             }
-            ProposalResult::Fenced => (Kind::Failed, "our incarnation had been ended: it is aborted", None),
-            ProposalResult::Forgotten => (Kind::Failed, "the log has forgotten it", None),
-            ProposalResult::Doubted => (Kind::Failed, "held: the log went back in time", None),
-            ProposalResult::Unknown => (Kind::Failed, "the log's answer was lost", None),
+            ProposalResult::Fenced => {
+                (StepKind::Failed, "our incarnation had been ended: it is aborted", None)
+            }
+            ProposalResult::Forgotten => (StepKind::Failed, "the log has forgotten it", None),
+            ProposalResult::Doubted => (StepKind::Failed, "held: the log went back in time", None),
+            ProposalResult::Unknown => (StepKind::Failed, "the log's answer was lost", None),
         };
         if let Some(progress) = self.open.get_mut(&id.gid) {
             if stands == Some(Decision::Commit) && progress.stage == Stage::Deciding {

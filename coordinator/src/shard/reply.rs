@@ -3,7 +3,7 @@
 use pactum_core::id::{BranchId, Gid, TransactionId};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
-use crate::send_queue::Outbox;
+use crate::send_queue::SendQueue;
 use crate::wire::{self, Reply, ToApplication, ToParticipant};
 
 #[derive(Debug)]
@@ -11,11 +11,11 @@ pub(crate) enum ReplyTo {
     /// A unary call's task.
     Unary(oneshot::Sender<Reply>),
     /// A call on a pipeline. The permit is released when the answer has been read.
-    Pipeline { call_id: u64, permit: OwnedSemaphorePermit, outbox: Outbox<ToApplication> },
+    Pipeline { call_id: u64, permit: OwnedSemaphorePermit, outbox: SendQueue<ToApplication> },
     /// A participant's Enlist.
-    Enlist { call_id: u64, outbox: Outbox<ToParticipant> },
+    Enlist { call_id: u64, outbox: SendQueue<ToParticipant> },
     /// A participant's Inquiry. `is_only_found` if it has not enlisted the branch itself.
-    Inquiry { id: TransactionId, branch: BranchId, is_only_found: bool, outbox: Outbox<ToParticipant> },
+    Inquiry { id: TransactionId, branch: BranchId, is_only_found: bool, outbox: SendQueue<ToParticipant> },
 }
 
 impl ReplyTo {

@@ -11,97 +11,97 @@ pub(crate) const LOG: &str = "log";
 const NAME_BYTES_MAX: usize = 256;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Kind {
+pub(crate) struct ProblemKind {
     pub(crate) name: &'static str,
     concern: Concern,
     /// What the operator should do next, unless the problem has its own advice. `{id}` is replaced by the problem's id.
     next: &'static str,
 }
 
-const fn critical(name: &'static str, next: &'static str) -> Kind {
-    Kind { name, concern: Concern::Critical, next }
+const fn critical(name: &'static str, next: &'static str) -> ProblemKind {
+    ProblemKind { name, concern: Concern::Critical, next }
 }
 
-const fn warning(name: &'static str, next: &'static str) -> Kind {
-    Kind { name, concern: Concern::Warning, next }
+const fn warning(name: &'static str, next: &'static str) -> ProblemKind {
+    ProblemKind { name, concern: Concern::Warning, next }
 }
 
-pub(crate) const LOG_UNAVAILABLE: Kind = critical(
+pub(crate) const LOG_UNAVAILABLE: ProblemKind = critical(
     "log_unavailable",
     "check the log's server: whether it runs, and its disk, connections, rights and read-only mode. Transactions then go on by \
      themselves",
 );
-pub(crate) const LOG_HISTORY: Kind = critical("log_history", "");
-pub(crate) const LOG_STANDBY: Kind =
+pub(crate) const LOG_HISTORY: ProblemKind = critical("log_history", "");
+pub(crate) const LOG_STANDBY: ProblemKind =
     critical("log_standby", "start the missing standbys, or name others in synchronous_standby_names");
-pub(crate) const LOG_SERVER: Kind = warning("log_server", "");
-pub(crate) const LOG_SLOW: Kind = warning(
+pub(crate) const LOG_SERVER: ProblemKind = warning("log_server", "");
+pub(crate) const LOG_SLOW: ProblemKind = warning(
     "log_slow",
     "check the log's disk, network and standbys, and look for long transactions in its database",
 );
-pub(crate) const LOG_PRIMARIES: Kind = critical("log_primaries", pactum_guards::survey::RIVALS_CURE);
-pub(crate) const NOTES_MISSING: Kind = warning(
+pub(crate) const LOG_PRIMARIES: ProblemKind = critical("log_primaries", pactum_guards::survey::RIVALS_CURE);
+pub(crate) const NOTES_MISSING: ProblemKind = warning(
     "notes_missing",
     "run `pactum log migrate --log URL` as the log's owner; the coordinators notice it within a minute",
 );
-pub(crate) const NODE_NOT_READY: Kind =
+pub(crate) const NODE_NOT_READY: ProblemKind =
     critical("node_not_ready", "send new transactions to another coordinator, and read this one's output");
-pub(crate) const NODE_STALLING: Kind = warning(
+pub(crate) const NODE_STALLING: ProblemKind = warning(
     "node_stalling",
     "give it more processor time, or repair its network to the log. A longer `lease` helps too, but delays each takeover",
 );
-pub(crate) const RECOVERY_STUCK: Kind = critical(
+pub(crate) const RECOVERY_STUCK: ProblemKind = critical(
     "recovery_stuck",
     "the coordinator's output names the record; repair it as docs/monitoring/runbooks.md describes",
 );
-pub(crate) const RELOAD_FAILED: Kind = warning(
+pub(crate) const RELOAD_FAILED: ProblemKind = warning(
     "reload_failed",
     "correct the file, which is read again by itself. Until then its previous content is in force",
 );
-pub(crate) const DATABASE_DOWN: Kind = critical(
+pub(crate) const DATABASE_DOWN: ProblemKind = critical(
     "database_down",
     "start the database, or repair the network to it. Transactions then go on by themselves",
 );
-pub(crate) const DATABASE_UNFIT: Kind = critical("database_unfit", "");
-pub(crate) const TRANSACTIONS_FAILING: Kind = critical(
+pub(crate) const DATABASE_UNFIT: ProblemKind = critical("database_unfit", "");
+pub(crate) const TRANSACTIONS_FAILING: ProblemKind = critical(
     "transactions_failing",
     "remove the cause that the error names. The problem ends with the next commit there, or when the failures stop",
 );
-pub(crate) const DRAINED: Kind = warning("drained", "");
-pub(crate) const PARTICIPANT_ABSENT: Kind = critical("participant_absent", "");
-pub(crate) const BRANCHES_FAILING: Kind = critical(
+pub(crate) const DRAINED: ProblemKind = warning("drained", "");
+pub(crate) const PARTICIPANT_ABSENT: ProblemKind = critical("participant_absent", "");
+pub(crate) const BRANCHES_FAILING: ProblemKind = critical(
     "branches_failing",
     "remove the cause that the error names. Pactum keeps trying, and `pactum problem retry {id} --reason TEXT` tries at once. If a \
      branch can never commit, `pactum tx overrule` ends it",
 );
-pub(crate) const TRANSACTIONS_STUCK: Kind = critical("transactions_stuck", "");
-pub(crate) const QUARANTINED: Kind =
+pub(crate) const TRANSACTIONS_STUCK: ProblemKind = critical("transactions_stuck", "");
+pub(crate) const QUARANTINED: ProblemKind =
     critical("quarantined", "`pactum quarantine list` shows the branches, and how to end each");
-pub(crate) const HEURISTIC: Kind = critical(
+pub(crate) const HEURISTIC: ProblemKind = critical(
     "heuristic",
     "each transaction's page, or `pactum tx show ID`, helps to find its rows. Set the data right; then `pactum problem forget {id} --reason TEXT`",
 );
-pub(crate) const ROWS_SUSPECT: Kind = critical(
+pub(crate) const ROWS_SUSPECT: ProblemKind = critical(
     "rows_suspect",
     "when these transactions have finished, check the rows that they have changed (docs/operations/problems.md shows how to find them); then `pactum problem dismiss {id} --reason TEXT`",
 );
-pub(crate) const VIOLATION: Kind = critical(
+pub(crate) const VIOLATION: ProblemKind = critical(
     "violation",
     "the coordinator's output has the details; keep it, and report the fault. Then `pactum problem dismiss {id} --reason TEXT`",
 );
-pub(crate) const MESSAGES_WAITING: Kind = warning("messages_waiting", "");
-pub(crate) const OTHER_CLUSTER: Kind = critical("other_cluster", "");
-pub(crate) const UNANSWERED: Kind =
+pub(crate) const MESSAGES_WAITING: ProblemKind = warning("messages_waiting", "");
+pub(crate) const OTHER_CLUSTER: ProblemKind = critical("other_cluster", "");
+pub(crate) const UNANSWERED: ProblemKind =
     warning("unanswered", "ask again; if there is still no answer, check its server");
-pub(crate) const PROCESS_VANISHED: Kind = warning(
+pub(crate) const PROCESS_VANISHED: ProblemKind = warning(
     "process_vanished",
     "find out why it has ended, and start it again. If it is gone for good: `pactum problem dismiss {id} --reason TEXT`",
 );
 
-pub(crate) const UNEXPECTED: Kind =
+pub(crate) const UNEXPECTED: ProblemKind =
     critical("unexpected", "correct the cluster, or the option of `pactum check` that says what to expect");
 
-impl Kind {
+impl ProblemKind {
     /// Creates a problem of this kind. `part` names what it concerns: the log, a resource or a process. The problem
     /// begins now, and has no affected transactions yet.
     pub(crate) fn at(self, part: &str, cause: &str) -> v1::Problem {

@@ -100,19 +100,19 @@ pub(crate) struct Vanished {
 
 /// A decoded note, with its name and its age.
 #[derive(Clone, Debug)]
-pub(crate) struct Read<T> {
+pub(crate) struct DecodedNote<T> {
     pub(crate) name: String,
     pub(crate) age: Duration,
     pub(crate) content: T,
 }
 
 /// Decodes the notes whose names start with `prefix`. Removed and unreadable notes are left out.
-pub(crate) fn read<T: Message + Default>(notes: &Notes, prefix: &str) -> Vec<Read<T>> {
+pub(crate) fn read<T: Message + Default>(notes: &Notes, prefix: &str) -> Vec<DecodedNote<T>> {
     let present = notes.iter().filter(|(name, note)| name.starts_with(prefix) && !note.content.is_empty());
     present
         .filter_map(|(name, note)| {
             let content = T::decode(note.content.as_slice()).ok()?;
-            Some(Read { name: name.clone(), age: note.age, content })
+            Some(DecodedNote { name: name.clone(), age: note.age, content })
         })
         .collect()
 }
@@ -124,8 +124,8 @@ pub(crate) struct Cluster {
     pub(crate) own: NodeNote,
     /// The notes of the other running coordinators.
     pub(crate) others: Vec<NodeNote>,
-    pub(crate) vanished: Vec<Read<Vanished>>,
-    pub(crate) marks: Vec<Read<v1::Problem>>,
+    pub(crate) vanished: Vec<DecodedNote<Vanished>>,
+    pub(crate) marks: Vec<DecodedNote<v1::Problem>>,
 }
 
 impl Cluster {

@@ -118,8 +118,7 @@ impl Database {
                     Some(order) = ordered.recv() => participant.send(order).await,
                     message = participant.down.message() => {
                         // The coordinator has stopped, or the test has ended.
-                        let Ok(Some(frame)) = message else { return };
-                        let batch = v1::AttachResponse::decode(frame.0).unwrap();
+                        let Ok(Some(batch)) = message else { return };
                         for message in batch.messages.into_iter().filter_map(|message| message.message) {
                             if let Down::EnlistAnswer(answer) = message {
                                 drop(enlist_answers.send(answer).await);

@@ -8,7 +8,7 @@ use pactum_timers::{NEVER, log, majority};
 pub(crate) fn be_patient() {
     for timer in [
         log::CONNECT_LIMIT_MAX,
-        majority::COMPARE_SELDOM,
+        majority::COMPARE_RARELY,
         majority::COMPARE_SOON,
         majority::FULL_FOR,
         majority::LATE_ANSWER,

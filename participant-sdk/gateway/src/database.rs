@@ -3,7 +3,7 @@
 pub(crate) mod mysql;
 pub(crate) mod postgres;
 
-use pactum::__private::AnyLent;
+use pactum::__private::AnyProxied;
 use pactum::Resource as _;
 use pactum::participant::StartError;
 use pactum_timers::gateway::FIRST_ANSWER_WITHIN;
@@ -16,7 +16,7 @@ use self::postgres::Postgres;
 /// A database that clients reach through the gateway. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Database {
-    resource: AnyLent,
+    resource: AnyProxied,
     pub(crate) kind: Kind,
     /// Cancelled when the gateway no longer serves it.
     retired: CancellationToken,
@@ -158,7 +158,7 @@ impl Database {
         self.resource.name().as_str()
     }
 
-    pub(crate) fn resource(&self) -> &AnyLent {
+    pub(crate) fn resource(&self) -> &AnyProxied {
         &self.resource
     }
 

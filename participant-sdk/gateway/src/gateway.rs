@@ -356,7 +356,7 @@ impl Shared {
             sleep(LOOK_EVERY.get()).await;
             tokio::join!(self.look(), self.servers.visit_next());
             if let Some(cluster) = self.cluster() {
-                self.servers.find_strays(&cluster).await;
+                self.servers.find_orphans(&cluster).await;
             }
             self.report_escapes().await;
         }
@@ -420,7 +420,7 @@ impl Monitored for Shared {
 
     fn problems(&self) -> Vec<String> {
         let mut problems = self.faults.borrow().clone();
-        problems.extend(self.servers.strays());
+        problems.extend(self.servers.orphans());
         problems.extend(self.members().values().filter_map(Member::problem));
         problems
     }

@@ -9,7 +9,7 @@
 //! ```
 //! All messages pass unchanged, except for a few calls such as `SELECT pactum.begin()`, and the COMMIT of a transaction
 //! that has made one. What is sent to prepare a branch, and how it ends, is up to the SDK
-//! ([`LentResource`](pactum::__private::LentResource), and `mysql/lent.rs` there).
+//! ([`ProxiedResource`](pactum::__private::ProxiedResource), and `proxy/mysql.rs` there).
 //!
 //! * `protocol`: one session as a pure state machine. It takes bytes, and returns bytes and events.
 //! * `link`: its two sockets. `session`: what is done at each event. `refusals`: the errors that clients get.

@@ -67,7 +67,7 @@ impl ClientTls {
         client: &mut Client,
         config: ServerConfig,
         mut read: &[u8],
-    ) -> Result<Vec<u8>, Failed> {
+    ) -> Result<Vec<u8>, LoginEnd> {
         let plain = std::mem::replace(&mut client.socket, Box::new(tokio::io::empty()));
         let shaking = TlsAcceptor::from(Arc::new(config)).accept_with(plain, |connection| {
             if !read.is_empty() {
@@ -79,7 +79,7 @@ impl ClientTls {
             tracing::info!(%error, "a TLS handshake has failed");
             // A client sends an alert if it rejects our certificate. A check of the port just leaves.
             let alert = error.downcast().ok().filter(|it| matches!(it, rustls::Error::AlertReceived(_)));
-            alert.map_or(Failed::Over, |it| Failed::Told(Report::error("08001", &format!("TLS: {it}"))))
+            alert.map_or(LoginEnd::Over, |it| LoginEnd::Told(Report::error("08001", &format!("TLS: {it}"))))
         })?;
         let protocol = socket.get_ref().1.alpn_protocol().unwrap_or_default().to_vec();
         *client = Client { socket: Box::new(socket), has_tls: true };
@@ -99,7 +99,7 @@ struct Client {
 }
 
 /// Why a login has ended.
-enum Failed {
+enum LoginEnd {
     /// The client must be told.
     Refused(Report),
     /// The client knows the error already.
@@ -108,19 +108,19 @@ enum Failed {
     Over,
 }
 
-impl From<Report> for Failed {
+impl From<Report> for LoginEnd {
     fn from(error: Report) -> Self {
         Self::Refused(error)
     }
 }
 
-impl From<Fault> for Failed {
+impl From<Fault> for LoginEnd {
     fn from(fault: Fault) -> Self {
         Self::Refused(refusals::malformed(&fault))
     }
 }
 
-impl From<io::Error> for Failed {
+impl From<io::Error> for LoginEnd {
     fn from(_: io::Error) -> Self {
         Self::Over
     }
@@ -137,15 +137,15 @@ fn place(shared: &Shared) -> Result<SemaphorePermit<'_>, Report> {
     })
 }
 
-fn too_late(_: Elapsed) -> Failed {
+fn too_late(_: Elapsed) -> LoginEnd {
     Report::error("08P01", "the login took too long").into()
 }
 
 /// Gives up a login that takes too long, or whose database goes down.
 async fn unless_down<T>(
     served: &Served,
-    login: impl Future<Output = Result<T, Failed>>,
-) -> Result<T, Failed> {
+    login: impl Future<Output = Result<T, LoginEnd>>,
+) -> Result<T, LoginEnd> {
     tokio::select! {
         biased;
         outage = served.database.resource().outage() => Err(Report::error("08001", &outage).into()),
@@ -154,11 +154,11 @@ async fn unless_down<T>(
 }
 
 /// Tells operators of a failed login to this database.
-fn note_failure(shared: &Shared, wanted: Option<&Served>, peer: &Peer, failed: &Failed) {
-    if let (Some(served), Failed::Refused(error) | Failed::Told(error)) = (wanted, failed) {
+fn note_failure(shared: &Shared, wanted: Option<&Served>, peer: &Peer, failed: &LoginEnd) {
+    if let (Some(served), LoginEnd::Refused(error) | LoginEnd::Told(error)) = (wanted, failed) {
         served.note_failure(FailureKind::Application, peer, error);
     }
-    if let Failed::Refused(error) = failed {
+    if let LoginEnd::Refused(error) = failed {
         shared.metrics.refused();
         log_refusal(error);
     }
@@ -169,13 +169,13 @@ async fn refuse(
     shared: &Shared,
     wanted: Option<&Served>,
     peer: &Peer,
-    failed: Failed,
+    failed: LoginEnd,
     mut client: Box<dyn Socket>,
     put: impl FnOnce(&Report, &mut BytesMut),
 ) {
     note_failure(shared, wanted, peer, &failed);
     let mut message = BytesMut::new();
-    if let Failed::Refused(error) = failed {
+    if let LoginEnd::Refused(error) = failed {
         put(&error, &mut message);
     }
     let ending = async {

@@ -10,7 +10,7 @@ use pactum_proto::v1::{self, Concern};
 use pactum_test_kit::Psql as _;
 use pactum_test_kit::wait::until;
 use pactum_timers::coordinator::FAILURES_SPAN;
-use pactum_timers::sdk::FITNESS_TRUSTED;
+use pactum_timers::sdk::PROBE_TRUSTED;
 
 use crate::client::Client;
 use crate::stand::{as_given, listen, start_server};
@@ -66,7 +66,7 @@ async fn fail(client: &mut Client, sqlstate: &str) {
 
 #[tokio::test]
 async fn an_unfit_tenant_failing_branches_and_a_missing_relay_are_reported_until_they_are_cured() {
-    FITNESS_TRUSTED.set(Duration::ZERO);
+    PROBE_TRUSTED.set(Duration::ZERO);
     FAILURES_SPAN.set(Duration::from_secs(1));
     let server = start_server();
     let sql = |database, sql: &str| drop(server.sql(database, sql));

@@ -23,8 +23,8 @@ use pactum_proto::v1::pipeline_call::Call;
 use pactum_timers::sdk::{COORDINATOR_ANSWER, SILENT_WAIT_MAX};
 use tokio::time::{Instant, sleep_until};
 
-use super::Shared;
-use super::pipeline::Answer;
+use super::ClientState;
+use super::pipeline::CallResult;
 use crate::error::Refusal;
 
 /// Shortest and longest pause between repetitions. Jitter keeps clients from repeating at the same time.
@@ -42,7 +42,7 @@ const UNDECIDED_IN_TURN: u32 = 4;
 /// One call, repeated until it is answered.
 #[derive(Debug)]
 pub(super) struct Ask<'a> {
-    pub(super) shared: &'a Shared,
+    pub(super) shared: &'a ClientState,
     pub(super) id: TransactionId,
     /// If no delivery can have arrived until then, the loop ends.
     pub(super) deadline: Instant,
@@ -67,7 +67,7 @@ pub(super) enum Whom {
 
 /// How the loop ended.
 #[derive(Debug)]
-pub(super) enum Asked {
+pub(super) enum AskResult {
     /// An outcome is known.
     Known(TransactionOutcome),
     /// The call was refused for good.
@@ -86,7 +86,7 @@ pub(super) enum Asked {
 
 impl Ask<'_> {
     /// Repeats the call until it is answered or too late. `make` gets the time left until the deadline.
-    pub(super) async fn run(&self, make: impl Fn(Duration) -> Call) -> Asked {
+    pub(super) async fn run(&self, make: impl Fn(Duration) -> Call) -> AskResult {
         let mut may_have_arrived = false;
         let mut silent = 0;
         let mut undecided: u32 = 0;
@@ -96,7 +96,7 @@ impl Ask<'_> {
         let mut delays = None;
         loop {
             let limit = if may_have_arrived { self.give_up } else { self.deadline };
-            let gave_up = |problem: &str| Asked::GaveUp { problem: problem.to_owned(), may_have_arrived };
+            let gave_up = |problem: &str| AskResult::GaveUp { problem: problem.to_owned(), may_have_arrived };
             if Instant::now() >= limit {
                 return gave_up(problem.as_deref().unwrap_or("its deadline has passed"));
             }
@@ -123,7 +123,7 @@ impl Ask<'_> {
             };
             if !may_be_asked {
                 let problem = problem.as_deref().unwrap_or("its coordinator is not connected").to_owned();
-                return Asked::OwnerGone { problem };
+                return AskResult::OwnerGone { problem };
             }
             let answer_by = self.answer_by(silent);
             let time_left = self.deadline.saturating_duration_since(Instant::now());
@@ -134,13 +134,13 @@ impl Ask<'_> {
                 ask_only_for_decision(&mut call);
             }
             match pipeline.call(call, answer_by).await {
-                Answer::Outcome(outcome) => match TransactionOutcome::try_from(outcome) {
+                CallResult::Outcome(outcome) => match TransactionOutcome::try_from(outcome) {
                     Ok(TransactionOutcome::Pending | TransactionOutcome::Unknown)
                         if !self.undecided_is_answer =>
                     {
                         may_have_arrived = true;
                         if let Some(problem) = Box::pin(self.shared.stalled_by(self.id)).await {
-                            return Asked::GaveUp { problem, may_have_arrived };
+                            return AskResult::GaveUp { problem, may_have_arrived };
                         }
                         problem = Some("the transaction is not decided yet".into());
                         // Ask the coordinator that answered again, not the silent owner: if the owner hangs,
@@ -151,28 +151,30 @@ impl Ask<'_> {
                         }
                         wait_max = UNDECIDED_DELAY_MAX;
                     }
-                    Ok(outcome) => return Asked::Known(outcome),
-                    Err(error) => return Asked::Malformed { problem: error.to_string() },
+                    Ok(outcome) => return AskResult::Known(outcome),
+                    Err(error) => return AskResult::Malformed { problem: error.to_string() },
                 },
-                Answer::Error(error) => match read_error(&error) {
+                CallResult::Error(error) => match read_error(&error) {
                     ErrorKind::NothingHappened { refusal } => {
                         wait_min = spread(refusal.retry_after.unwrap_or_default());
                         // A longer pause could outlast the patience.
                         wait_max = UNDECIDED_DELAY_MAX;
                         problem = Some(refusal.to_string().into());
                     }
-                    ErrorKind::Refused { refusal } => return Asked::Refused { refusal, may_have_arrived },
-                    ErrorKind::Standing(outcome) => return Asked::Known(outcome),
+                    ErrorKind::Refused { refusal } => {
+                        return AskResult::Refused { refusal, may_have_arrived };
+                    }
+                    ErrorKind::Standing(outcome) => return AskResult::Known(outcome),
                     ErrorKind::Uncertain { refusal } => {
                         may_have_arrived = true;
                         problem = Some(refusal.to_string().into());
                     }
                 },
-                Answer::NotSent { problem: why } => {
+                CallResult::NotSent { problem: why } => {
                     problem = Some(why);
                     silent += 1;
                 }
-                Answer::Lost { problem: why } => {
+                CallResult::Lost { problem: why } => {
                     may_have_arrived = true;
                     // Leave time to ask the others.
                     let left = self.give_up.saturating_duration_since(Instant::now());

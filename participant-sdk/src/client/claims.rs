@@ -20,9 +20,9 @@ impl Default for Claims {
 
 impl Claims {
     /// Claims the coordinator. Returns `None` if another address has it.
-    pub(super) fn take(&self, incarnation: Incarnation) -> Option<Claim> {
+    pub(super) fn take(&self, incarnation: Incarnation) -> Option<CoordinatorClaim> {
         let taken = self.0.send_if_modified(|taken| taken.insert(incarnation));
-        taken.then(|| Claim { claims: self.clone(), incarnation })
+        taken.then(|| CoordinatorClaim { claims: self.clone(), incarnation })
     }
 
     /// Waits until no other address has the coordinator.
@@ -37,12 +37,12 @@ impl Claims {
 
 /// Keeps a coordinator claimed for one address until it is dropped.
 #[derive(Debug)]
-pub(super) struct Claim {
+pub(super) struct CoordinatorClaim {
     claims: Claims,
     pub(super) incarnation: Incarnation,
 }
 
-impl Drop for Claim {
+impl Drop for CoordinatorClaim {
     fn drop(&mut self) {
         self.claims.0.send_if_modified(|taken| taken.remove(&self.incarnation));
     }

@@ -9,7 +9,7 @@ use std::future::Future;
 
 use super::Pactum;
 use super::repeatable::Repeatable;
-use super::runs::{Failure, Joined, Next, RUNS_MAX, Runs, give_up};
+use super::runs::{JoinedClosure, Next, RUNS_MAX, RunFailure, Runs, give_up};
 use super::transaction::Begin;
 use crate::context::{Context, WithTransaction as _};
 use crate::error::{AsError, FromTransactionError, TransactionError};
@@ -99,7 +99,7 @@ impl Pactum {
         E: FromTransactionError + AsError<Kind>, // write `async |tx| -> Result<_, BoxError> { … }`
         W: Future<Output = Result<T, E>>,
     {
-        let joined = Joined::current(&self.shared)?;
+        let joined = JoinedClosure::current(&self.shared)?;
         let result = tokio::select! {
             biased;
             result = inside(&joined.context, work) => result,
@@ -113,7 +113,7 @@ impl Pactum {
                 Ok(value)
             }
             Err(error) => {
-                let failure = Failure::of(error.as_error());
+                let failure = RunFailure::of(error.as_error());
                 joined.failed(failure).await;
                 Err(error)
             }
@@ -169,7 +169,7 @@ async fn repeat<T, E: AsError<Kind>, Kind, W: Future<Output = Result<T, E>>>(
             Ok(result) => result,
             Err(reason) => return Err(give_up(transaction, reason).await),
         };
-        let failure = result.as_ref().err().map(|error| Failure::of(error.as_error()));
+        let failure = result.as_ref().err().map(|error| RunFailure::of(error.as_error()));
         match runs.end(transaction, run, failure).await {
             Next::Return => return Ok(result),
             Next::Fail(error) => return Err(error),

@@ -6,12 +6,12 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use pactum_core::id::{Cluster, TransactionId};
 
-use super::{Pactum, Shared};
+use super::{ClientState, Pactum};
 use crate::error::Unreachable;
 use crate::sql::waiting::coordinators::Coordinators;
 use crate::transport::ask_any::Candidates;
 
-impl Shared {
+impl ClientState {
     /// The connected coordinators in the order in which to ask about this transaction. The coordinator that owns it
     /// comes first.
     pub(super) fn candidates(&self, id: &TransactionId) -> Result<Candidates, Unreachable> {

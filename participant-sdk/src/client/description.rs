@@ -15,7 +15,7 @@ use pactum_timers::sdk::DESCRIBE_AFTER;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use super::Shared;
+use super::ClientState;
 use super::details::Details;
 
 type Open = BTreeMap<TransactionId, Description>;
@@ -68,7 +68,7 @@ impl Descriptions {
 }
 
 /// Sends a description to the transaction's owner, and does not wait.
-pub(super) fn send(shared: &Shared, id: TransactionId, details: v1::Details) {
+pub(super) fn send(shared: &ClientState, id: TransactionId, details: v1::Details) {
     if let Some(pipeline) = shared.choose(&id, 0) {
         pipeline.send_and_forget(Call::Submit(v1::SubmitRequest {
             id: Some(id.into()),
@@ -79,13 +79,13 @@ pub(super) fn send(shared: &Shared, id: TransactionId, details: v1::Details) {
 }
 
 /// Starts the task that sends the descriptions. It ends when `shared` is dropped.
-pub(super) fn start(shared: &Arc<Shared>) {
+pub(super) fn start(shared: &Arc<ClientState>) {
     let open = shared.descriptions.0.subscribe();
     let shared = Arc::downgrade(shared);
     tokio::spawn(keep_running("the description of transactions", move || run(shared.clone(), open.clone())));
 }
 
-async fn run(shared: Weak<Shared>, mut open: watch::Receiver<Open>) {
+async fn run(shared: Weak<ClientState>, mut open: watch::Receiver<Open>) {
     while open.wait_for(|open| !open.is_empty()).await.is_ok() {
         // A description that is late by a quarter still arrives before the coordinator records the transaction.
         sleep(DESCRIBE_AFTER.get() / 4).await;

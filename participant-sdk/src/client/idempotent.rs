@@ -11,14 +11,14 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use self::failure::{Around, Failure};
+use self::failure::{KeyedFailure, KeyedKind};
 use super::Pactum;
 use super::repeatable::{Cloned, Repeatable};
 use super::transaction::Begin;
 use super::unfinished::unfinished;
 use crate::context::Context;
 use crate::error::{AsError, FromTransactionError, Unreachable};
-use crate::idempotency::steps::{Call, Coordinators};
+use crate::idempotency::steps::{KeyCoordinators, KeyedCall};
 use crate::idempotency::{Key, KeyError, replay};
 use crate::postgres::PostgresResource;
 use crate::postgres::driver::Driver;
@@ -62,31 +62,32 @@ impl Begin {
         W: Future<Output = Result<T, E>>,
     {
         let pactum = Pactum { shared: Arc::clone(&self.shared) };
-        let call = Call::new(&pactum, database, key);
+        let call = KeyedCall::new(&pactum, database, key);
         // The deadline of the last run that has begun the work.
         let worked_until = &Mutex::new(None);
         let work = Cloned(work);
         let once = move |tx: Context| async move {
             // This makes the closure own the wrapper, and not only its field.
             let Cloned(work) = { work };
-            let stored = call.enter(&tx).await.map_err(Failure::<E>::Key)?;
+            let stored = call.enter(&tx).await.map_err(KeyedFailure::<E>::Key)?;
             if let Some(result) = stored {
-                return replay::<T>(result).map_err(Failure::<E>::Key);
+                return replay::<T>(result).map_err(KeyedFailure::<E>::Key);
             }
             *worked_until.lock() = Some(tx.deadline());
-            let value = work(tx.clone()).await.map_err(Failure::Work)?;
+            let value = work(tx.clone()).await.map_err(KeyedFailure::Work)?;
             // The work commits as it would without a key, also if no repetition can get its result.
             let result = serde_json::to_string(&value).unwrap_or_default();
             call.store(database, &tx, &result)
                 .await
                 .map_err(KeyError::of_claim)
-                .map_err(Failure::<E>::Key)?;
+                .map_err(KeyedFailure::<E>::Key)?;
             Ok(value)
         };
-        let failure = match self.named_after::<W>().atomic::<T, Failure<E>, _, Around<Kind>>(once).await {
-            Ok(value) => return Ok(value),
-            Err(failure) => failure,
-        };
+        let failure =
+            match self.named_after::<W>().atomic::<T, KeyedFailure<E>, _, KeyedKind<Kind>>(once).await {
+                Ok(value) => return Ok(value),
+                Err(failure) => failure,
+            };
         let deadline = *worked_until.lock();
         let Some(deadline) = deadline.filter(|_| failure.is_abort()) else {
             return Err(failure.into_error());
@@ -98,7 +99,7 @@ impl Begin {
     }
 }
 
-impl Coordinators for Pactum {
+impl KeyCoordinators for Pactum {
     fn cluster(&self) -> Option<Cluster> {
         Pactum::cluster(self)
     }

@@ -11,7 +11,7 @@ use pactum_proto::v1;
 use pactum_proto::v1::pipeline_call::Call;
 use tokio::time::{Instant, sleep};
 
-use super::ask::{Ask, Asked, query, wire_branches};
+use super::ask::{Ask, AskResult, query, wire_branches};
 use super::faults::{Fault, Faults};
 
 const INJECTED: &str = "a test has injected this fault";
@@ -21,7 +21,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(5);
 
 impl Ask<'_> {
     /// [Runs](Self::run) a Commit or a Submit, unless a test has ordered a fault.
-    pub(super) async fn commit(&self, branches: &[Branch], make: impl Fn(Duration) -> Call) -> Asked {
+    pub(super) async fn commit(&self, branches: &[Branch], make: impl Fn(Duration) -> Call) -> AskResult {
         match self.shared.faults.get().and_then(Faults::take) {
             None => self.run(make).await,
             // In a box, so that other commits do not have its size.
@@ -29,7 +29,7 @@ impl Ask<'_> {
         }
     }
 
-    async fn inject(&self, fault: Fault, branches: &[Branch], make: impl Fn(Duration) -> Call) -> Asked {
+    async fn inject(&self, fault: Fault, branches: &[Branch], make: impl Fn(Duration) -> Call) -> AskResult {
         let commits = fault == Fault::UnknownCommitted;
         let abort = v1::AbortRequest {
             id: Some(self.id.into()),
@@ -40,23 +40,23 @@ impl Ask<'_> {
         // The test may look at the databases at once.
         while is_unfinished(&asked) && Instant::now() + LOOK_AGAIN < self.deadline {
             sleep(LOOK_AGAIN).await;
-            let Asked::Known(outcome) = self.run(|_| query(self.id, branches)).await else { break };
-            asked = Asked::Known(outcome);
+            let AskResult::Known(outcome) = self.run(|_| query(self.id, branches)).await else { break };
+            asked = AskResult::Known(outcome);
         }
         match (fault, &asked) {
-            (Fault::UnknownCommitted, Asked::Known(TransactionOutcome::Committed { .. }))
-            | (Fault::UnknownAborted, Asked::Known(TransactionOutcome::Aborted { .. })) => {
-                Asked::GaveUp { problem: INJECTED.into(), may_have_arrived: true }
+            (Fault::UnknownCommitted, AskResult::Known(TransactionOutcome::Committed { .. }))
+            | (Fault::UnknownAborted, AskResult::Known(TransactionOutcome::Aborted { .. })) => {
+                AskResult::GaveUp { problem: INJECTED.into(), may_have_arrived: true }
             }
             _ => asked,
         }
     }
 }
 
-fn is_unfinished(asked: &Asked) -> bool {
+fn is_unfinished(asked: &AskResult) -> bool {
     matches!(
         asked,
-        Asked::Known(TransactionOutcome::Committed { unfinished, .. } | TransactionOutcome::Aborted { unfinished, .. })
+        AskResult::Known(TransactionOutcome::Committed { unfinished, .. } | TransactionOutcome::Aborted { unfinished, .. })
             if !unfinished.is_empty()
     )
 }

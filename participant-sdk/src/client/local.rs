@@ -28,7 +28,7 @@ use crate::transport::members::Dialer;
 type Attaching<'a> = BoxFuture<'a, Result<(), StartError>>;
 
 /// What runs in this process for its transactions.
-pub(super) struct Local {
+pub(super) struct LocalParts {
     /// The coordinators' addresses.
     addresses: Vec<String>,
     dialer: Dialer,
@@ -40,7 +40,7 @@ pub(super) struct Local {
     coordinator: Option<BoxFuture<'static, ()>>,
 }
 
-impl Local {
+impl LocalParts {
     pub(super) fn new(addresses: Vec<String>, dialer: Dialer, discovery: bool) -> Self {
         Self {
             addresses,
@@ -54,19 +54,19 @@ impl Local {
     }
 }
 
-impl fmt::Debug for Local {
+impl fmt::Debug for LocalParts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Local").field("resources", &self.resources).finish_non_exhaustive()
     }
 }
 
 /// The name of a resource that is being attached. It can be used again if that fails.
-struct Claim<'a> {
+struct NameClaim<'a> {
     pactum: &'a Pactum,
     name: Option<ResourceName>,
 }
 
-impl Drop for Claim<'_> {
+impl Drop for NameClaim<'_> {
     fn drop(&mut self) {
         if let Some(name) = self.name.take() {
             self.pactum.shared.local().resources.retain(|added| *added != name);
@@ -183,7 +183,7 @@ impl Pactum {
                 local.resources.push(name.clone());
             }
             // Also if this future is dropped.
-            let mut claim = Claim { pactum: self, name: Some(name) };
+            let mut claim = NameClaim { pactum: self, name: Some(name) };
             let participant = participant.start().await?;
             // If no coordinator answers in time, transactions wait for one.
             timeout(self.shared.connect_timeout, participant.attached()).await.ok();

@@ -15,8 +15,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tracing::info;
 
-use super::Shared;
-use super::pipeline::{Pipeline, State};
+use super::ClientState;
+use super::pipeline::{Pipeline, StreamState};
 use crate::transport::members::{Dialer, MEMBERS_MAX, Member};
 
 /// How often to look if no pipeline changes, since learned coordinators can expire.
@@ -38,7 +38,7 @@ impl Follower {
     }
 
     /// Runs until the last handle is dropped.
-    pub(super) async fn run(mut self, shared: Weak<Shared>, mut changes: watch::Receiver<u64>) {
+    pub(super) async fn run(mut self, shared: Weak<ClientState>, mut changes: watch::Receiver<u64>) {
         loop {
             let look_again = match shared.upgrade() {
                 Some(shared) => self.look(&shared),
@@ -51,14 +51,14 @@ impl Follower {
     }
 
     /// Looks once. Returns how long to wait at most before the next look.
-    fn look(&mut self, shared: &Shared) -> Duration {
+    fn look(&mut self, shared: &ClientState) -> Duration {
         let now = Instant::now();
         let mut pipelines = shared.write_pipelines();
         let (mut reached, mut told) = (Vec::new(), BTreeMap::new());
         // Given addresses first, so that they win over learned ones.
         pipelines.sort_by_key(|pipeline| pipeline.is_learned());
         pipelines.retain(|pipeline| {
-            let State::Up(welcome) = pipeline.state() else { return true };
+            let StreamState::Up(welcome) = pipeline.state() else { return true };
             told.extend(welcome.members.into_iter().map(|member| (member.incarnation, member)));
             match welcome.incarnation {
                 Some(incarnation) if reached.contains(&incarnation) => !pipeline.is_learned(),
@@ -104,7 +104,7 @@ impl Follower {
         look_again
     }
 
-    fn dial(&self, shared: &Shared, member: &Member, address: String) -> Option<Arc<Pipeline>> {
+    fn dial(&self, shared: &ClientState, member: &Member, address: String) -> Option<Arc<Pipeline>> {
         let target = self.dialer.learned(&address)?;
         info!(address, incarnation = %member.incarnation, "connecting to a coordinator that another one listed");
         let changes = shared.changes.clone();

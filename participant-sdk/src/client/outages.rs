@@ -17,7 +17,7 @@ use pactum_timers::sdk::CATCH_UP_ANSWER;
 use tokio::time::{Instant, timeout};
 
 use super::pipeline::Pipeline;
-use super::{Pactum, Shared};
+use super::{ClientState, Pactum};
 
 /// The stalled transactions, each with a sentence that names the failed part.
 type Stalled = BTreeMap<Gid, String>;
@@ -43,7 +43,7 @@ impl Pactum {
     }
 }
 
-impl Shared {
+impl ClientState {
     /// The time until which requests wait for a coordinator. If the program has chosen a connect timeout, each request
     /// waits that long. Otherwise the wait counts from the loss of the last connection, so that later requests fail at
     /// once.

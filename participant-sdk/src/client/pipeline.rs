@@ -6,8 +6,8 @@
 //!     └── one answer ──┘  reconnects with back-off; the state says up (with the Welcome) or down
 //! ```
 //!
-//! Invariant: a call is answered [`Answer::NotSent`] only if no part of it was ever given to a stream. A call
-//! that was given to a stream and got no answer is [`Answer::Lost`], which means neither success nor failure
+//! Invariant: a call is answered [`CallResult::NotSent`] only if no part of it was ever given to a stream. A call
+//! that was given to a stream and got no answer is [`CallResult::Lost`], which means neither success nor failure
 //! (law 5). When a caller gives up just as the task is about to send, the `Ticket` decides which of the two
 //! wins.
 
@@ -36,7 +36,7 @@ use tracing::{debug, info, warn};
 use self::batch::{BATCH_CALLS_MAX, cut};
 pub(super) use self::hold::Hold;
 use self::hold::Holds;
-use super::claims::{Claim, Claims};
+use super::claims::{Claims, CoordinatorClaim};
 use super::gid::{LogClock, Mark};
 use crate::error::chain;
 use crate::transport::endpoint::Target;
@@ -45,7 +45,7 @@ use crate::transport::members::{self, Member};
 use crate::transport::patience::Patience;
 
 /// The calls that wait for their answers. The seed is fixed, since the order of the entries must repeat in a simulation.
-type InFlight = HashMap<u64, oneshot::Sender<Answer>, FixedState>;
+type InFlight = HashMap<u64, oneshot::Sender<CallResult>, FixedState>;
 
 /// The most calls that wait for the task. If the queue is full, callers wait until their own deadlines.
 const QUEUE_MAX: usize = 4096;
@@ -106,14 +106,14 @@ enum Absence {
 
 /// Whether the stream can be used.
 #[derive(Clone, Debug)]
-pub(super) enum State {
+pub(super) enum StreamState {
     Down { problem: Arc<str> },
     Up(Welcome),
 }
 
 /// The result of one call.
 #[derive(Debug)]
-pub(super) enum Answer {
+pub(super) enum CallResult {
     /// The transaction's outcome.
     Outcome(v1::Outcome),
     /// The coordinator's error.
@@ -131,7 +131,7 @@ pub(super) struct Pipeline {
     /// Whether the address came from another coordinator, not from the user.
     learned: bool,
     queue: mpsc::Sender<Queued>,
-    state: watch::Receiver<State>,
+    state: watch::Receiver<StreamState>,
     connection: watch::Receiver<Option<Connection>>,
     absence: watch::Receiver<Absence>,
     patience: Arc<Patience>,
@@ -140,16 +140,16 @@ pub(super) struct Pipeline {
 #[derive(Debug)]
 struct Queued {
     call: Call,
-    ticket: Arc<Ticket>,
+    ticket: Arc<SendTicket>,
     /// `None` if no answer is expected.
-    answer: Option<oneshot::Sender<Answer>>,
+    answer: Option<oneshot::Sender<CallResult>>,
 }
 
 /// Decides once whether a call is sent or given up.
 #[derive(Debug, Default)]
-struct Ticket(AtomicU8);
+struct SendTicket(AtomicU8);
 
-impl Ticket {
+impl SendTicket {
     const WAITING: u8 = 0;
     const SENT: u8 = 1;
     const WITHDRAWN: u8 = 2;
@@ -170,12 +170,12 @@ impl Pipeline {
         claims: Option<Claims>,
     ) -> Self {
         let (queue, calls) = mpsc::channel(QUEUE_MAX);
-        let (state_sender, state) = watch::channel(State::Down { problem: "not connected yet".into() });
+        let (state_sender, state) = watch::channel(StreamState::Down { problem: "not connected yet".into() });
         let (connected, connection) = watch::channel(None);
         let learned = claims.is_none();
         let (absence_sender, absence) = watch::channel(Absence::Connecting(Instant::now() + connect_timeout));
         let patience = Arc::default();
-        let task = Task {
+        let task = PipelineTask {
             address: address.clone(),
             target,
             connect_timeout,
@@ -201,7 +201,7 @@ impl Pipeline {
         &self.address
     }
 
-    pub(super) fn state(&self) -> State {
+    pub(super) fn state(&self) -> StreamState {
         self.state.borrow().clone()
     }
 
@@ -212,20 +212,20 @@ impl Pipeline {
 
     /// Whether calls can be sent.
     pub(super) fn is_up(&self) -> bool {
-        matches!(&*self.state.borrow(), State::Up(_))
+        matches!(&*self.state.borrow(), StreamState::Up(_))
     }
 
     /// Whether calls can be sent, and this coordinator owns the transactions of `incarnation`.
     pub(super) fn owns(&self, incarnation: Incarnation) -> bool {
         match &*self.state.borrow() {
-            State::Up(welcome) => welcome.owner == Some(incarnation),
-            State::Down { .. } => false,
+            StreamState::Up(welcome) => welcome.owner == Some(incarnation),
+            StreamState::Down { .. } => false,
         }
     }
 
     /// Whether this coordinator lists that one among the living.
     pub(super) fn lists(&self, incarnation: Incarnation) -> bool {
-        matches!(&*self.state.borrow(), State::Up(it) if it.members.iter().any(|it| it.incarnation == incarnation))
+        matches!(&*self.state.borrow(), StreamState::Up(it) if it.members.iter().any(|it| it.incarnation == incarnation))
     }
 
     pub(super) fn patience(&self) -> Duration {
@@ -245,7 +245,7 @@ impl Pipeline {
     /// What a new transaction's id needs. `None` if none can begin here now.
     pub(super) fn takes_new(&self) -> Option<TakesNew> {
         match &*self.state.borrow() {
-            State::Up(welcome) => Some(TakesNew {
+            StreamState::Up(welcome) => Some(TakesNew {
                 incarnation: welcome.incarnation?,
                 floor: welcome.floor,
                 log_clock: welcome.log_clock,
@@ -253,23 +253,23 @@ impl Pipeline {
                 ceiling: welcome.ceiling,
                 hold: welcome.hold.clone()?,
             }),
-            State::Down { .. } => None,
+            StreamState::Down { .. } => None,
         }
     }
 
     /// Sends one call, and waits for its answer until `until`.
-    pub(super) async fn call(&self, call: Call, until: Instant) -> Answer {
+    pub(super) async fn call(&self, call: Call, until: Instant) -> CallResult {
         let (answer, answered) = oneshot::channel();
-        let ticket = Arc::new(Ticket::default());
+        let ticket = Arc::new(SendTicket::default());
         let queued = Queued { call, ticket: Arc::clone(&ticket), answer: Some(answer) };
-        let ended = || Answer::NotSent { problem: "the stream's task has ended".into() };
+        let ended = || CallResult::NotSent { problem: "the stream's task has ended".into() };
         match self.queue.try_send(queued) {
             Ok(()) => {}
             // A timer is needed only if the queue is full.
             Err(TrySendError::Full(queued)) => match timeout_at(until, self.queue.send(queued)).await {
                 Ok(Ok(())) => {}
                 Ok(Err(_closed)) => return ended(),
-                Err(_elapsed) => return Answer::NotSent { problem: "too many calls are waiting".into() },
+                Err(_elapsed) => return CallResult::NotSent { problem: "too many calls are waiting".into() },
             },
             Err(TrySendError::Closed(_)) => return ended(),
         }
@@ -278,7 +278,11 @@ impl Pipeline {
             Ok(Err(_dropped)) => "the stream's task has ended".into(),
             Err(_elapsed) => "no answer came in time".into(),
         };
-        if ticket.take(Ticket::WITHDRAWN) { Answer::NotSent { problem } } else { Answer::Lost { problem } }
+        if ticket.take(SendTicket::WITHDRAWN) {
+            CallResult::NotSent { problem }
+        } else {
+            CallResult::Lost { problem }
+        }
     }
 
     /// Sends one call if there is room, and does not wait for an answer.
@@ -291,25 +295,25 @@ impl Pipeline {
 }
 
 /// The task that owns the connection.
-struct Task {
+struct PipelineTask {
     address: String,
     target: Target,
     connect_timeout: Duration,
     calls: mpsc::Receiver<Queued>,
-    state: watch::Sender<State>,
+    state: watch::Sender<StreamState>,
     connected: watch::Sender<Option<Connection>>,
     changes: watch::Sender<u64>,
     /// The claims of all given addresses. `None` for a learned address.
     claims: Option<Claims>,
     /// The coordinator that this address has claimed, while its stream is open.
-    claim: Option<Claim>,
+    claim: Option<CoordinatorClaim>,
     holds: Holds,
     absence: watch::Sender<Absence>,
     patience: Arc<Patience>,
 }
 
 /// One open stream.
-struct Open {
+struct OpenStream {
     connection: Connection,
     headers: tonic::metadata::MetadataMap,
     outbox: mpsc::Sender<v1::PipelineRequest>,
@@ -319,7 +323,7 @@ struct Open {
 }
 
 /// Why a stream ended.
-enum End {
+enum StreamEnd {
     /// All handles were dropped.
     Closed,
     /// The connection failed.
@@ -328,12 +332,14 @@ enum End {
     Double(Incarnation),
 }
 
-impl Task {
+impl PipelineTask {
     async fn run(mut self) {
         while let Err(panic) = caught(self.stay_connected()).await {
             self.connected.send_replace(None);
             self.claim = None;
-            self.set(State::Down { problem: format!("the stream's task has panicked: {panic}").into() });
+            self.set(StreamState::Down {
+                problem: format!("the stream's task has panicked: {panic}").into(),
+            });
             if self.meanwhile(before_restart("the stream to a coordinator", &panic)).await.is_none() {
                 return;
             }
@@ -359,9 +365,9 @@ impl Task {
                     self.connected.send_replace(None);
                     self.claim = None;
                     match end {
-                        End::Closed => return,
-                        End::Broken(problem) => problem,
-                        End::Double(incarnation) => match self.wait_in_reserve(incarnation).await {
+                        StreamEnd::Closed => return,
+                        StreamEnd::Broken(problem) => problem,
+                        StreamEnd::Double(incarnation) => match self.wait_in_reserve(incarnation).await {
                             None => return,
                             Some(()) => continue,
                         },
@@ -371,11 +377,11 @@ impl Task {
                 Some(Err(_elapsed)) => String::from("no answer within the connect timeout"),
             };
             let is_known =
-                matches!(&*self.state.borrow(), State::Down { problem: known } if **known == problem);
+                matches!(&*self.state.borrow(), StreamState::Down { problem: known } if **known == problem);
             if !is_known && !self.target.is_stopping() {
                 warn!(address = self.address, problem, "not connected to the coordinator; trying again");
             }
-            self.set(State::Down { problem: problem.into() });
+            self.set(StreamState::Down { problem: problem.into() });
             let delay = delays.next().unwrap_or(RECONNECT_DELAY_MAX);
             if self.meanwhile(sleep(delay)).await.is_none() {
                 return;
@@ -384,18 +390,18 @@ impl Task {
     }
 
     /// Accepts a Welcome, unless another given address leads to the same coordinator.
-    fn welcomed(&mut self, mut welcome: Welcome) -> Result<(), End> {
+    fn welcomed(&mut self, mut welcome: Welcome) -> Result<(), StreamEnd> {
         if let (Some(claims), Some(incarnation)) = (&self.claims, welcome.incarnation)
             && self.claim.as_ref().is_none_or(|claim| claim.incarnation != incarnation)
         {
             // Drop the old claim first.
             self.claim = None;
-            self.claim = Some(claims.take(incarnation).ok_or(End::Double(incarnation))?);
+            self.claim = Some(claims.take(incarnation).ok_or(StreamEnd::Double(incarnation))?);
         }
-        let before = if let State::Up(before) = &*self.state.borrow() { before.owner } else { None };
+        let before = if let StreamState::Up(before) = &*self.state.borrow() { before.owner } else { None };
         welcome.owner = welcome.incarnation.or(before);
         welcome.hold = self.holds.welcomed(welcome.incarnation.is_some());
-        self.set(State::Up(welcome));
+        self.set(StreamState::Up(welcome));
         Ok(())
     }
 
@@ -405,13 +411,13 @@ impl Task {
             address = self.address,
             "the address leads to a coordinator that is already connected through another address"
         );
-        self.set(State::Down { problem: "another address leads to the same coordinator".into() });
+        self.set(StreamState::Down { problem: "another address leads to the same coordinator".into() });
         let claims = self.claims.clone()?;
         self.meanwhile(claims.free(incarnation)).await
     }
 
-    fn set(&self, state: State) {
-        let takes_new = matches!(&state, State::Up(welcome) if welcome.incarnation.is_some());
+    fn set(&self, state: StreamState) {
+        let takes_new = matches!(&state, StreamState::Up(welcome) if welcome.incarnation.is_some());
         self.absence.send_modify(|absence| match absence {
             _ if takes_new => *absence = Absence::None,
             Absence::None => *absence = Absence::Since(Instant::now()),
@@ -430,19 +436,19 @@ impl Task {
                 done = &mut work => return Some(done),
                 queued = self.calls.recv() => {
                     let problem: Arc<str> = match &*self.state.borrow() {
-                        State::Down { problem } => Arc::clone(problem),
-                        State::Up(_) => "not connected".into(),
+                        StreamState::Down { problem } => Arc::clone(problem),
+                        StreamState::Up(_) => "not connected".into(),
                     };
                     if let Some(waiter) = queued?.answer {
                         // The caller may have gone.
-                        waiter.send(Answer::NotSent { problem }).ok();
+                        waiter.send(CallResult::NotSent { problem }).ok();
                     }
                 }
             }
         }
     }
 
-    async fn serve(&mut self, mut open: Open) -> End {
+    async fn serve(&mut self, mut open: OpenStream) -> StreamEnd {
         let mut batch: Vec<Queued> = Vec::new();
         let mut must_release = false;
         let end = loop {
@@ -454,12 +460,12 @@ impl Task {
                             break end;
                         }
                     }
-                    Ok(None) => break End::Broken(String::from("the coordinator ended the stream")),
-                    Err(status) => break End::Broken(status_text(&status)),
+                    Ok(None) => break StreamEnd::Broken(String::from("the coordinator ended the stream")),
+                    Err(status) => break StreamEnd::Broken(status_text(&status)),
                 },
                 taken = self.calls.recv_many(&mut batch, BATCH_CALLS_MAX), if batch.is_empty() && room => {
                     if taken == 0 {
-                        break End::Closed;
+                        break StreamEnd::Closed;
                     }
                 }
                 () = self.holds.released() => must_release = true,
@@ -483,7 +489,7 @@ impl Task {
                     // The transport closes this end before the responses end. The responses say why.
                     Err(_closed) => {
                         let rest = timeout(PIPELINE_CLOSE.get(), open.responses.try_next()).await;
-                        break End::Broken(match rest {
+                        break StreamEnd::Broken(match rest {
                             Ok(Err(status)) => status_text(&status),
                             _ => String::from("the stream was closed"),
                         });
@@ -495,11 +501,11 @@ impl Task {
                 open.in_flight.retain(|_, waiter| !waiter.is_closed());
             }
         };
-        let Open { outbox, mut responses, in_flight, .. } = open;
+        let OpenStream { outbox, mut responses, in_flight, .. } = open;
         // Close our side of the stream once the pending messages are sent.
         drop(outbox);
         match &end {
-            End::Closed => {
+            StreamEnd::Closed => {
                 let drained = timeout(PIPELINE_CLOSE.get(), async {
                     while let Ok(Some(_)) = responses.try_next().await {}
                 });
@@ -507,17 +513,17 @@ impl Task {
                     debug!(address = self.address, "the coordinator did not end the stream in time");
                 }
             }
-            End::Broken(_) | End::Double(_) => {
+            StreamEnd::Broken(_) | StreamEnd::Double(_) => {
                 let problem: Arc<str> = match &end {
-                    End::Broken(problem) => problem.as_str().into(),
-                    End::Double(_) | End::Closed => "the stream was replaced by another".into(),
+                    StreamEnd::Broken(problem) => problem.as_str().into(),
+                    StreamEnd::Double(_) | StreamEnd::Closed => "the stream was replaced by another".into(),
                 };
                 for waiter in in_flight.into_values() {
-                    waiter.send(Answer::Lost { problem: Arc::clone(&problem) }).ok();
+                    waiter.send(CallResult::Lost { problem: Arc::clone(&problem) }).ok();
                 }
                 for queued in batch {
                     if let Some(waiter) = queued.answer {
-                        waiter.send(Answer::NotSent { problem: Arc::clone(&problem) }).ok();
+                        waiter.send(CallResult::NotSent { problem: Arc::clone(&problem) }).ok();
                     }
                 }
             }
@@ -525,7 +531,7 @@ impl Task {
         end
     }
 
-    fn take_in(&mut self, response: v1::PipelineResponse, in_flight: &mut InFlight) -> Result<(), End> {
+    fn take_in(&mut self, response: v1::PipelineResponse, in_flight: &mut InFlight) -> Result<(), StreamEnd> {
         for answer in response.answers {
             let Some(waiter) = in_flight.remove(&answer.call_id) else {
                 continue;
@@ -533,9 +539,9 @@ impl Task {
             // The caller may have gone.
             waiter
                 .send(match answer.answer {
-                    Some(WireAnswer::Outcome(outcome)) => Answer::Outcome(outcome),
-                    Some(WireAnswer::Error(error)) => Answer::Error(error),
-                    None => Answer::Lost { problem: "an answer came without content".into() },
+                    Some(WireAnswer::Outcome(outcome)) => CallResult::Outcome(outcome),
+                    Some(WireAnswer::Error(error)) => CallResult::Error(error),
+                    None => CallResult::Lost { problem: "an answer came without content".into() },
                 })
                 .ok();
         }
@@ -548,11 +554,11 @@ impl Task {
     }
 }
 
-async fn open(target: Target) -> Result<(Open, Welcome), String> {
+async fn open(target: Target) -> Result<(OpenStream, Welcome), String> {
     dial(&target).await.map_err(|problem| target.why(problem))
 }
 
-async fn dial(target: &Target) -> Result<(Open, Welcome), String> {
+async fn dial(target: &Target) -> Result<(OpenStream, Welcome), String> {
     let connection = target.connect().await?;
     let (outbox, requests) = mpsc::channel(OUTBOX_MAX);
     let response = connection.pipeline(requests).await;
@@ -561,8 +567,14 @@ async fn dial(target: &Target) -> Result<(Open, Welcome), String> {
     let welcome = first.and_then(|first| first.welcome);
     let welcome = welcome.ok_or("the stream did not open with a Welcome")?;
     let welcome = read_welcome(&welcome)?;
-    let open =
-        Open { connection, headers, outbox, responses, in_flight: InFlight::default(), next_call_id: 1 };
+    let open = OpenStream {
+        connection,
+        headers,
+        outbox,
+        responses,
+        in_flight: InFlight::default(),
+        next_call_id: 1,
+    };
     Ok((open, welcome))
 }
 

@@ -12,7 +12,7 @@ use tokio_util::task::TaskTracker;
 
 /// The queue of one application.
 #[derive(Debug, Default)]
-pub(super) struct Losers {
+pub(super) struct RetryQueue {
     /// Closes when the latest turn ends. The mutex is fair, so its waiters are the queue.
     latest: Mutex<Option<oneshot::Receiver<()>>>,
     waiting: TaskTracker,
@@ -25,7 +25,7 @@ pub(super) struct RetryPermit {
     _end: oneshot::Sender<()>,
 }
 
-impl Losers {
+impl RetryQueue {
     /// Waits for the turn of a call whose lost run has taken this long.
     pub(super) async fn turn(&self, lost: Duration) -> RetryPermit {
         if !self.waiting.is_empty() && !self.has_warned.swap(true, Ordering::Relaxed) {
@@ -68,14 +68,14 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn calls_take_turns_and_a_cancelled_one_leaves_nothing() {
-        let losers = Losers::default();
-        let first = losers.turn(LOST).now_or_never().unwrap();
-        let mut queue = [(); 3].map(|()| losers.turn(LOST).boxed());
+        let retry_queue = RetryQueue::default();
+        let first = retry_queue.turn(LOST).now_or_never().unwrap();
+        let mut queue = [(); 3].map(|()| retry_queue.turn(LOST).boxed());
         assert!(queue.iter_mut().all(|call| call.now_or_never().is_none()));
         let [cancelled, mut second, mut third] = queue;
         drop(cancelled);
         assert!((&mut second).now_or_never().is_none());
-        assert_eq!(losers.waiting(), 2);
+        assert_eq!(retry_queue.waiting(), 2);
         sleep(LOST / 8).await;
         drop(first);
         assert!((&mut second).now_or_never().is_none(), "a pause follows");
@@ -83,13 +83,13 @@ mod tests {
         assert!((&mut third).now_or_never().is_none());
         drop(second);
         timeout(LOST / 4, third).await.unwrap();
-        assert_eq!(losers.waiting(), 0);
+        assert_eq!(retry_queue.waiting(), 0);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_call_that_does_not_end_does_not_stop_the_queue() {
-        let losers = Losers::default();
-        let _endless = losers.turn(LOST).await;
-        timeout(LOST * 2, losers.turn(LOST)).await.unwrap();
+        let retry_queue = RetryQueue::default();
+        let _endless = retry_queue.turn(LOST).await;
+        timeout(LOST * 2, retry_queue.turn(LOST)).await.unwrap();
     }
 }

@@ -5,8 +5,8 @@
 //! If the outcome is unknown or heuristic it never runs again, because the work might be done twice (law 5).
 //!
 //! A run that is aborted to end a deadlock has lost only to an older transaction. So it is repeated, with the age of the
-//! first run, until that run's timeout has passed. The runs that wait behind it give way too (`give_way.rs`), and all of them
-//! take turns (`losers.rs`).
+//! first run, until that run's timeout has passed. The runs that wait behind it give way too (`context/victims.rs`), and all of them
+//! take turns (`retry_queue.rs`).
 //!
 //! A run is also repeated if it has shown that the SDK must begin its work in another way (`context/lessons.rs`).
 //!
@@ -26,13 +26,13 @@ use pactum_core::id::Gid;
 use pactum_core::vote::{AbortCause, AbortKind, AbortReason};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use super::Shared;
+use super::ClientState;
 use super::retry_queue::RetryPermit;
 use super::transaction::{Begin, Transaction};
 use crate::context::Context;
 use crate::context::calls::Blame;
 use crate::context::lessons::Lessons;
-use crate::context::victims::{Abort, Run};
+use crate::context::victims::{Abort, RunGuard};
 use crate::error::answers::is_server_error;
 use crate::error::{BeginError, Certainty, Refusal, TransactionError, is_worth_repeating};
 use crate::outcome::Outcome;
@@ -86,7 +86,7 @@ pub(super) struct Runs {
 }
 
 /// What the rules need to know of a closure's error.
-pub(super) struct Failure {
+pub(super) struct RunFailure {
     message: String,
     /// How long to wait before the next run. `None` if there must be none.
     again: Option<Duration>,
@@ -173,14 +173,15 @@ impl Runs {
             if let Some(lost) = self.lost.take() {
                 // Most of a total timeout is left for the run itself.
                 let patience = self.begin.details.timeout.min(self.time_left().saturating_sub(lost) / 2);
-                self.turn = tokio::time::timeout(patience, self.begin.shared.losers.turn(lost)).await.ok();
+                self.turn =
+                    tokio::time::timeout(patience, self.begin.shared.retry_queue.turn(lost)).await.ok();
             }
             self.next().begin_admitted(self.running.clone(), self.age).await
         }))
     }
 
     /// Notes the run that has just begun.
-    pub(super) fn register(&mut self, transaction: &Transaction) -> Run {
+    pub(super) fn register(&mut self, transaction: &Transaction) -> RunGuard {
         self.began = Instant::now();
         transaction.context().set_lessons(self.lessons);
         let id = transaction.id();
@@ -194,7 +195,7 @@ impl Runs {
         let left = self.time_left();
         let needed = (left / 2).max(RUN_TIME_MIN * 2).min(left);
         let spared_from = self.until.map(|until| until - needed);
-        Run::new(id.gid, abort, spared_from)
+        RunGuard::new(id.gid, abort, spared_from)
     }
 
     /// Whether a run that loses a deadlock now is repeated without being counted.
@@ -208,7 +209,7 @@ impl Runs {
     }
 
     /// Keeps the lessons of a run. Returns whether the next run would begin its work in another way.
-    fn learn(&mut self, context: &Context, failure: Option<&Failure>) -> bool {
+    fn learn(&mut self, context: &Context, failure: Option<&RunFailure>) -> bool {
         context.learn_from_error(failure.and_then(|failure| failure.sqlstate.as_deref()));
         let earlier = std::mem::replace(&mut self.lessons, context.lessons());
         self.lessons != earlier
@@ -218,8 +219,8 @@ impl Runs {
     pub(super) fn end(
         &mut self,
         transaction: Transaction,
-        run: Run,
-        failure: Option<Failure>,
+        run: RunGuard,
+        failure: Option<RunFailure>,
     ) -> BoxFuture<'_, Next> {
         Box::pin(async move {
             let (first, _) = *self.first.get_or_insert((transaction.id().gid, transaction.deadline()));
@@ -267,7 +268,7 @@ impl Runs {
 }
 
 /// Whether a run has certainly had no effect, and neither has a transaction inside it.
-fn is_certain_abort(error: Option<&TransactionError>, failure: Option<&Failure>) -> bool {
+fn is_certain_abort(error: Option<&TransactionError>, failure: Option<&RunFailure>) -> bool {
     match failure {
         Some(failure) => failure.is_certain && error.is_none(),
         None => matches!(error, Some(TransactionError::Aborted { .. })),
@@ -297,7 +298,7 @@ async fn commit(transaction: Transaction) -> Ended {
     }
 }
 
-async fn abort(transaction: Transaction, failure: &Failure) -> Ended {
+async fn abort(transaction: Transaction, failure: &RunFailure) -> Ended {
     let id = transaction.id();
     // The error of a called service does not show its cause, but its answer has told it.
     let mut is_conflict = failure.is_certain && transaction.context().has_met_conflict();
@@ -337,14 +338,14 @@ async fn abort(transaction: Transaction, failure: &Failure) -> Ended {
 async fn abort_after_error(transaction: Transaction, reason: AbortReason) -> Ended {
     let (id, again) = (transaction.id(), is_worth_repeating(&reason).then_some(Duration::ZERO));
     let (error, again) =
-        abort(transaction, &Failure { is_certain: true, again, ..Failure::last(&reason) }).await;
+        abort(transaction, &RunFailure { is_certain: true, again, ..RunFailure::last(&reason) }).await;
     (error.or(Some(TransactionError::Aborted { id, reason })), again)
 }
 
 /// Ends a run that was aborted because it waited behind a deadlock, whatever its closure has returned.
 async fn give_way(transaction: Transaction) -> Ended {
     let id = transaction.id();
-    let failure = Failure::last(&GAVE_WAY);
+    let failure = RunFailure::last(&GAVE_WAY);
     match abort(transaction, &failure).await {
         (None, _) => {
             let reason = AbortReason::caused_by(AbortCause::Deadlock, GAVE_WAY);
@@ -358,13 +359,13 @@ async fn give_way(transaction: Transaction) -> Ended {
 pub(super) fn give_up(transaction: Transaction, reason: AbortReason) -> BoxFuture<'static, TransactionError> {
     Box::pin(async move {
         let id = transaction.id();
-        let failure = Failure::last(&reason);
+        let failure = RunFailure::last(&reason);
         let (error, _) = abort(transaction, &failure).await;
         error.unwrap_or(TransactionError::Aborted { id, reason })
     })
 }
 
-impl Failure {
+impl RunFailure {
     /// Looks for a cause that may be gone in the next run: the error itself, or one of its sources.
     ///
     /// `#[error(transparent)]`, and anyhow's conversion into a box, hide the error that they wrap and show only its
@@ -420,17 +421,17 @@ impl Failure {
 
 /// A closure that has joined a transaction. That cannot commit while this exists, and aborts if this is dropped before
 /// [`succeeded`](Self::succeeded).
-pub(super) struct Joined<'a> {
-    shared: &'a Shared,
+pub(super) struct JoinedClosure<'a> {
+    shared: &'a ClientState,
     pub(super) context: Context,
     has_succeeded: bool,
     /// A shutdown waits for the closures that began before it.
     _running: Option<TaskTrackerToken>,
 }
 
-impl<'a> Joined<'a> {
+impl<'a> JoinedClosure<'a> {
     /// Joins the current transaction.
-    pub(super) fn current(shared: &'a Shared) -> Result<Self, TransactionError> {
+    pub(super) fn current(shared: &'a ClientState) -> Result<Self, TransactionError> {
         let context = Context::current().ok_or(BeginError::NothingToJoin)?;
         context.begin_joined();
         let running = (!shared.running.is_closed()).then(|| shared.running.token());
@@ -451,7 +452,7 @@ impl<'a> Joined<'a> {
     }
 
     /// Notes why the transaction must abort. A caller is told that, but not the error's text, which the service may want to hide.
-    pub(super) fn failed(self, failure: Failure) -> BoxFuture<'a, ()> {
+    pub(super) fn failed(self, failure: RunFailure) -> BoxFuture<'a, ()> {
         self.context.learn_from_error(failure.sqlstate.as_deref());
         let why = match &failure.sqlstate {
             Some(code) => {
@@ -478,7 +479,7 @@ impl<'a> Joined<'a> {
     }
 }
 
-impl Drop for Joined<'_> {
+impl Drop for JoinedClosure<'_> {
     fn drop(&mut self) {
         if !self.has_succeeded {
             let why = "a closure that had joined it failed, or was dropped";

@@ -12,7 +12,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
 
 use super::pipeline::Pipeline;
-use super::{Pactum, Shared};
+use super::{ClientState, Pactum};
 use crate::error::Unreachable;
 use crate::snapshot::gather::gather;
 use crate::snapshot::source::Viewer;
@@ -39,7 +39,7 @@ impl Pactum {
 
 /// Tries one coordinator after the other.
 fn take<'a>(
-    shared: &'a Shared,
+    shared: &'a ClientState,
     mut viewers: Vec<&'a mut dyn Viewer>,
 ) -> BoxFuture<'a, Result<(), SnapshotError>> {
     Box::pin(async move {

@@ -10,8 +10,8 @@ use pactum_proto::v1;
 use pactum_proto::v1::pipeline_call::Call;
 use tokio::time::{Instant, sleep};
 
-use super::Shared;
-use super::ask::{Ask, Asked, Whom, query};
+use super::ClientState;
+use super::ask::{Ask, AskResult, Whom, query};
 use super::details::{Details, details_options};
 use super::spans::{CallSpan, join_current_trace};
 use super::transaction::{BoxFuture, settle, settle_look_up};
@@ -31,7 +31,7 @@ const REDRAW_DELAY: std::time::Duration = std::time::Duration::from_millis(50);
 #[derive(Debug)]
 #[must_use = "nothing is submitted unless this is awaited"]
 pub struct Submit {
-    shared: Arc<Shared>,
+    shared: Arc<ClientState>,
     details: Details,
     operations: Vec<v1::Operation>,
     invalid: Option<InvalidInput>,
@@ -39,7 +39,7 @@ pub struct Submit {
 }
 
 impl Submit {
-    pub(super) fn new(shared: Arc<Shared>) -> Self {
+    pub(super) fn new(shared: Arc<ClientState>) -> Self {
         Self {
             details: Details::new(shared.commit_order),
             shared,
@@ -172,23 +172,23 @@ impl Submit {
                 // A new gid is safe only if no delivery of the old one can still be carried out: each was
                 // either not sent, or answered with the promise that nothing happened. After a delivery
                 // without an answer, a new gid could run the work twice.
-                Asked::Refused { refusal, may_have_arrived: false }
+                AskResult::Refused { refusal, may_have_arrived: false }
                     if may_redraw(&refusal) && Instant::now() < deadline =>
                 {
                     sleep(REDRAW_DELAY).await;
                 }
-                Asked::OwnerGone { .. } if Instant::now() < deadline => sleep(REDRAW_DELAY).await,
-                Asked::Refused { refusal, may_have_arrived: true } => {
+                AskResult::OwnerGone { .. } if Instant::now() < deadline => sleep(REDRAW_DELAY).await,
+                AskResult::Refused { refusal, may_have_arrived: true } => {
                     // The coordinator chose the instances, so the branches are not known here. Without them
                     // the look-up changes nothing.
                     let looked = ask.run(|_| query(id, &[])).await;
                     return Ok((id, settle_look_up(id, Vec::new(), looked, &refusal.to_string())?));
                 }
-                other @ (Asked::Known(_)
-                | Asked::Refused { .. }
-                | Asked::GaveUp { .. }
-                | Asked::OwnerGone { .. }
-                | Asked::Malformed { .. }) => return Ok((id, settle(id, Vec::new(), other)?)),
+                other @ (AskResult::Known(_)
+                | AskResult::Refused { .. }
+                | AskResult::GaveUp { .. }
+                | AskResult::OwnerGone { .. }
+                | AskResult::Malformed { .. }) => return Ok((id, settle(id, Vec::new(), other)?)),
             }
         }
     }

@@ -13,10 +13,10 @@ use pactum_proto::v1::pipeline_call::Call;
 use pactum_timers::sdk::ABORT_WAIT;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use super::ask::{Ask, Asked, Whom, query, wire_branches};
+use super::ask::{Ask, AskResult, Whom, query, wire_branches};
 use super::details::{Details, as_name, details_options};
 use super::spans::{CallSpan, join_current_trace};
-use super::{Shared, description};
+use super::{ClientState, description};
 use crate::context::Context;
 use crate::context::branches::BranchSet;
 use crate::error::{AbortError, BeginError, Certainty, CommitError, TransactionError};
@@ -33,7 +33,7 @@ pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 #[derive(Clone, Debug)]
 #[must_use = "nothing is begun unless this is awaited"]
 pub struct Begin {
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<ClientState>,
     pub(super) details: Details,
     pub(super) total_timeout: Option<Duration>,
     has_waiting_rule: bool,
@@ -41,7 +41,7 @@ pub struct Begin {
 }
 
 impl Begin {
-    pub(super) fn new(shared: Arc<Shared>) -> Self {
+    pub(super) fn new(shared: Arc<ClientState>) -> Self {
         Self {
             details: Details::new(shared.commit_order),
             shared,
@@ -138,7 +138,7 @@ impl IntoFuture for Begin {
 /// If that request is lost, it aborts at its deadline.
 #[must_use = "a transaction that is dropped aborts"]
 pub struct Transaction {
-    shared: Arc<Shared>,
+    shared: Arc<ClientState>,
     context: Context,
     details: Details,
     /// A coordinator was told how it should end, so that dropping sends nothing.
@@ -225,18 +225,18 @@ impl Transaction {
     /// Ends a commit that named no branch although a call's answer was lost. Only the owner knows whether
     /// that call enlisted a branch. Other coordinators would call an empty set committed. A branch that was
     /// not named is never prepared, so without the owner's answer *aborted* is correct.
-    fn settle_empty(&self, set: &BranchSet, asked: Asked) -> Outcome {
+    fn settle_empty(&self, set: &BranchSet, asked: AskResult) -> Outcome {
         let problem = match asked {
-            Asked::Known(outcome) => match Standing::from(outcome) {
+            AskResult::Known(outcome) => match Standing::from(outcome) {
                 Standing::Decided(outcome) => return outcome,
                 Standing::Pending | Standing::Unknown | Standing::NoRecord | Standing::Forgotten => {
                     String::from("its owner does not know it")
                 }
             },
-            Asked::Refused { refusal, .. } => refusal.to_string(),
-            Asked::GaveUp { problem, .. } | Asked::OwnerGone { problem } | Asked::Malformed { problem } => {
-                problem
-            }
+            AskResult::Refused { refusal, .. } => refusal.to_string(),
+            AskResult::GaveUp { problem, .. }
+            | AskResult::OwnerGone { problem }
+            | AskResult::Malformed { problem } => problem,
         };
         let text = format!(
             "one of its calls got no answer, so work may be missing; its outcome is unknown: {problem}"
@@ -421,17 +421,17 @@ impl Commit {
         }
         let asked = ask.commit(&set.branches, call).await;
         match asked {
-            Asked::Refused { refusal, may_have_arrived: true } => {
+            AskResult::Refused { refusal, may_have_arrived: true } => {
                 // The refusal is about its own delivery. An earlier one may have been carried out, and a
                 // look-up with the branches gives a definite answer.
                 let looked = ask.run(|_| query(id, &set.branches)).await;
                 settle_look_up(id, set.branches, looked, &refusal.to_string())
             }
-            other @ (Asked::Known(_)
-            | Asked::Refused { .. }
-            | Asked::GaveUp { .. }
-            | Asked::OwnerGone { .. }
-            | Asked::Malformed { .. }) => {
+            other @ (AskResult::Known(_)
+            | AskResult::Refused { .. }
+            | AskResult::GaveUp { .. }
+            | AskResult::OwnerGone { .. }
+            | AskResult::Malformed { .. }) => {
                 let mut outcome = settle(id, set.branches, other)?;
                 if let Outcome::Aborted { reason, .. } = &mut outcome
                     && reason.kind == AbortKind::BranchSetDiffers
@@ -455,23 +455,27 @@ impl IntoFuture for Commit {
 }
 
 /// The result of a commit or a submit.
-pub(super) fn settle(id: TransactionId, branches: Vec<Branch>, asked: Asked) -> Result<Outcome, CommitError> {
+pub(super) fn settle(
+    id: TransactionId,
+    branches: Vec<Branch>,
+    asked: AskResult,
+) -> Result<Outcome, CommitError> {
     let unknown = |branches, problem| Err(CommitError::Unknown { id, branches, problem });
     match asked {
-        Asked::Known(outcome) => match Standing::from(outcome) {
+        AskResult::Known(outcome) => match Standing::from(outcome) {
             Standing::Decided(outcome) => Ok(outcome),
             Standing::Pending => unknown(branches, String::from("it is not decided yet")),
             Standing::Unknown => unknown(branches, String::from("the decision log has not answered")),
             Standing::NoRecord => Err(CommitError::NoRecord { id }),
             Standing::Forgotten => Err(CommitError::Forgotten { id }),
         },
-        Asked::Refused { refusal, may_have_arrived: false } => Err(CommitError::Refused { id, refusal }),
-        Asked::Refused { refusal, may_have_arrived: true } => unknown(branches, refusal.to_string()),
-        Asked::GaveUp { problem, may_have_arrived: true } => unknown(branches, problem),
-        Asked::GaveUp { problem, may_have_arrived: false } | Asked::OwnerGone { problem } => {
+        AskResult::Refused { refusal, may_have_arrived: false } => Err(CommitError::Refused { id, refusal }),
+        AskResult::Refused { refusal, may_have_arrived: true } => unknown(branches, refusal.to_string()),
+        AskResult::GaveUp { problem, may_have_arrived: true } => unknown(branches, problem),
+        AskResult::GaveUp { problem, may_have_arrived: false } | AskResult::OwnerGone { problem } => {
             Err(CommitError::NotReached { id, problem })
         }
-        Asked::Malformed { problem } => Err(CommitError::Malformed { id, branches, problem }),
+        AskResult::Malformed { problem } => Err(CommitError::Malformed { id, branches, problem }),
     }
 }
 
@@ -480,12 +484,12 @@ pub(super) fn settle(id: TransactionId, branches: Vec<Branch>, asked: Asked) -> 
 pub(super) fn settle_look_up(
     id: TransactionId,
     branches: Vec<Branch>,
-    looked: Asked,
+    looked: AskResult,
     before: &str,
 ) -> Result<Outcome, CommitError> {
     match looked {
-        Asked::Known(_) | Asked::Malformed { .. } => settle(id, branches, looked),
-        Asked::Refused { .. } | Asked::GaveUp { .. } | Asked::OwnerGone { .. } => {
+        AskResult::Known(_) | AskResult::Malformed { .. } => settle(id, branches, looked),
+        AskResult::Refused { .. } | AskResult::GaveUp { .. } | AskResult::OwnerGone { .. } => {
             Err(CommitError::Unknown { id, branches, problem: before.to_owned() })
         }
     }
@@ -539,16 +543,16 @@ impl Abort {
         self.transaction.ended = true;
         let not_told = |problem| Err(AbortError { id, problem });
         match asked {
-            Asked::Known(outcome) => match Standing::from(outcome) {
+            AskResult::Known(outcome) => match Standing::from(outcome) {
                 Standing::Decided(outcome) => Ok(outcome),
                 Standing::Pending | Standing::Unknown | Standing::NoRecord | Standing::Forgotten => {
                     not_told(String::from("the coordinator does not know it"))
                 }
             },
-            Asked::Refused { refusal, .. } => not_told(refusal.to_string()),
-            Asked::GaveUp { problem, .. } | Asked::OwnerGone { problem } | Asked::Malformed { problem } => {
-                not_told(problem)
-            }
+            AskResult::Refused { refusal, .. } => not_told(refusal.to_string()),
+            AskResult::GaveUp { problem, .. }
+            | AskResult::OwnerGone { problem }
+            | AskResult::Malformed { problem } => not_told(problem),
         }
     }
 }

@@ -10,7 +10,7 @@ use pactum_proto::v1;
 use pactum_proto::v1::relays_service_client::RelaysServiceClient;
 use pactum_timers::sdk::UNFINISHED_ANSWER;
 
-use super::{Pactum, Shared};
+use super::{ClientState, Pactum};
 use crate::error::Unreachable;
 use crate::transport::ask_any::{ask_any, malformed};
 
@@ -30,7 +30,7 @@ impl Pactum {
 }
 
 pub(super) fn unfinished<'a>(
-    shared: &'a Shared,
+    shared: &'a ClientState,
     ids: &'a BTreeSet<TransactionId>,
 ) -> BoxFuture<'a, Result<BTreeSet<TransactionId>, Unreachable>> {
     Box::pin(async move {
@@ -48,7 +48,7 @@ pub(super) fn unfinished<'a>(
     })
 }
 
-async fn ask(shared: &Shared, ids: &[TransactionId]) -> Result<Vec<TransactionId>, Unreachable> {
+async fn ask(shared: &ClientState, ids: &[TransactionId]) -> Result<Vec<TransactionId>, Unreachable> {
     let call = |connection| {
         let request = v1::GetUnfinishedRequest { ids: ids.iter().copied().map(Into::into).collect() };
         async { RelaysServiceClient::new(connection).get_unfinished(request).await }

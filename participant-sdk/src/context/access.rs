@@ -80,21 +80,21 @@ use pactum_core::vote::{AbortKind, AbortReason};
 #[derive(Debug)]
 pub(crate) struct Access<L, C> {
     /// In the order of their begin. There is usually one.
-    branches: Vec<Branch<L>>,
+    branches: Vec<BranchEntry<L>>,
     /// In the order of their arrival. If there are any, at least one of them has the turn.
-    requests: Vec<Request<C>>,
+    requests: Vec<QueuedRequest<C>>,
 }
 
 #[derive(Debug)]
-struct Branch<L> {
+struct BranchEntry<L> {
     id: BranchId,
     role: Role,
-    state: State<L>,
+    state: BranchState<L>,
 }
 
 /// The state of a branch. The table at the top of this file explains each one.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum State<L> {
+pub(crate) enum BranchState<L> {
     Begun,
     Working,
     Idle(L),
@@ -167,7 +167,7 @@ pub(crate) struct Asker<C> {
 }
 
 #[derive(Debug)]
-struct Request<C> {
+struct QueuedRequest<C> {
     id: RequestId,
     asker: Asker<C>,
     state: RequestState,
@@ -185,7 +185,7 @@ enum RequestState {
     Holding,
 }
 
-impl<L> State<L> {
+impl<L> BranchState<L> {
     /// Returns the next state. Also returns the local transaction, if the event takes it out of the machine or it is not accepted.
     fn after(self, event: Event<L>) -> (Self, Option<L>) {
         match (self, event) {
@@ -249,7 +249,7 @@ impl<L, C> Access<L, C> {
 
         // A local transaction is large, and a second branch is rare.
         self.branches.reserve_exact(1);
-        self.branches.push(Branch { id, role, state: State::Begun });
+        self.branches.push(BranchEntry { id, role, state: BranchState::Begun });
     }
 
     /// Applies an event to a branch. Returns the local transaction if the caller is now responsible for it: after `Continue` and
@@ -257,7 +257,7 @@ impl<L, C> Access<L, C> {
     pub(crate) fn handle(&mut self, id: BranchId, event: Event<L>) -> Option<L> {
         let Some(branch) = self.branch_mut(id) else { return event.into_local() };
 
-        let (state, local) = std::mem::replace(&mut branch.state, State::Lost).after(event);
+        let (state, local) = std::mem::replace(&mut branch.state, BranchState::Lost).after(event);
         branch.state = state;
         local
     }
@@ -269,7 +269,7 @@ impl<L, C> Access<L, C> {
     }
 
     /// Removes a branch, and returns its last state. Later events for the branch change nothing.
-    pub(crate) fn take(&mut self, id: BranchId) -> Option<State<L>> {
+    pub(crate) fn take(&mut self, id: BranchId) -> Option<BranchState<L>> {
         let place = self.branches.iter().position(|branch| branch.id == id)?;
         Some(self.branches.remove(place).state)
     }
@@ -281,15 +281,15 @@ impl<L, C> Access<L, C> {
     /// The idle branches with their local transactions, oldest first.
     pub(crate) fn idle(&mut self) -> impl Iterator<Item = (BranchId, &mut L)> {
         self.branches.iter_mut().filter_map(|branch| {
-            if let State::Idle(local) = &mut branch.state { Some((branch.id, local)) } else { None }
+            if let BranchState::Idle(local) = &mut branch.state { Some((branch.id, local)) } else { None }
         })
     }
 
     /// The reason of the oldest branch in the state Failed.
     pub(crate) fn failure(&self) -> Option<&AbortReason> {
-        self.branches
-            .iter()
-            .find_map(|branch| if let State::Failed(reason) = &branch.state { Some(reason) } else { None })
+        self.branches.iter().find_map(|branch| {
+            if let BranchState::Failed(reason) = &branch.state { Some(reason) } else { None }
+        })
     }
 
     /// Describes the open branches, apart from the one in `except`.
@@ -298,7 +298,7 @@ impl<L, C> Access<L, C> {
 
         for branch in self.branches.iter().filter(|branch| Some(branch.id) != except) {
             let is_in_use = branch.state.is_in_use();
-            let is_open = is_in_use || matches!(branch.state, State::Idle(_));
+            let is_open = is_in_use || matches!(branch.state, BranchState::Idle(_));
             let is_reader = matches!(branch.role, Role::Reader | Role::SnapshotReader);
 
             open.has_writer |= is_open && branch.role == Role::Writer;
@@ -315,7 +315,7 @@ impl<L, C> Access<L, C> {
         self.branches.is_empty() && self.requests.is_empty()
     }
 
-    fn branch_mut(&mut self, id: BranchId) -> Option<&mut Branch<L>> {
+    fn branch_mut(&mut self, id: BranchId) -> Option<&mut BranchEntry<L>> {
         self.branches.iter_mut().find(|branch| branch.id == id)
     }
 }
@@ -324,7 +324,7 @@ impl<L, C> Access<L, C> {
 impl<L, C: PartialEq> Access<L, C> {
     /// Adds a request. Returns whether it has the turn at once.
     pub(crate) fn ask(&mut self, id: RequestId, asker: Asker<C>) -> bool {
-        self.requests.push(Request {
+        self.requests.push(QueuedRequest {
             id,
             asker,
             state: RequestState::Queued,
@@ -432,8 +432,8 @@ impl<L, C: PartialEq> Access<L, C> {
     }
 
     /// Gives the turn to the oldest of the queued `candidates` that may have it now, and returns that request.
-    fn admit(&mut self, candidates: impl Fn(&Request<C>) -> bool) -> Option<RequestId> {
-        let is_admitted = |request: &Request<C>| {
+    fn admit(&mut self, candidates: impl Fn(&QueuedRequest<C>) -> bool) -> Option<RequestId> {
+        let is_admitted = |request: &QueuedRequest<C>| {
             request.state == RequestState::Queued
                 && candidates(request)
                 && (self.holders().all(|holder| holder.asker.within != request.asker.within)
@@ -448,10 +448,10 @@ impl<L, C: PartialEq> Access<L, C> {
 
     /// Whether this request only reads and may start now, in a local transaction of its own, instead of waiting for the
     /// current readers to finish. See "Readers" at the top of this file for the conditions.
-    fn may_share_as_reader(&self, request: &Request<C>) -> bool {
+    fn may_share_as_reader(&self, request: &QueuedRequest<C>) -> bool {
         // The isolation level of a branch is known only when its `begin` has returned, so each holder must be Holding.
         let is_reading =
-            |holder: &Request<C>| holder.asker.is_reader && holder.state == RequestState::Holding;
+            |holder: &QueuedRequest<C>| holder.asker.is_reader && holder.state == RequestState::Holding;
         let open = self.open(None);
         let sees_same_rows = self.holders().all(is_reading) && !open.has_writer && !open.has_snapshot_in_use;
 
@@ -469,7 +469,7 @@ impl<L, C: PartialEq> Access<L, C> {
     }
 
     /// The requests that have the turn.
-    fn holders(&self) -> impl Iterator<Item = &Request<C>> {
+    fn holders(&self) -> impl Iterator<Item = &QueuedRequest<C>> {
         self.requests.iter().filter(|request| request.state != RequestState::Queued)
     }
 }

@@ -20,7 +20,7 @@ type Run = Box<dyn FnOnce(Context) -> BoxFuture<'static, ()> + Send>;
 
 #[derive(Default)]
 pub(super) struct WaitingStatements {
-    /// How many [`Held`] exist.
+    /// How many [`HeldResource`] exist.
     held: usize,
     /// By the resources' names, which is the order in which they would run at the vote.
     waiting: BTreeMap<ResourceName, Run>,
@@ -189,9 +189,9 @@ impl Drop for RunningStatements {
 
 /// The program holds a resource, or is beginning one, until this is dropped. It could use it at any time.
 #[derive(Debug)]
-pub(crate) struct Held(Context);
+pub(crate) struct HeldResource(Context);
 
-impl Held {
+impl HeldResource {
     pub(crate) fn new(context: &Context) -> Self {
         context.lock().at_commit.held += 1;
         Self(context.clone())
@@ -203,7 +203,7 @@ impl Held {
     }
 }
 
-impl Drop for Held {
+impl Drop for HeldResource {
     fn drop(&mut self) {
         self.0.lock().at_commit.held -= 1;
     }

@@ -49,13 +49,13 @@ pub(crate) enum Snapshot {
 
 #[derive(Default)]
 pub(super) struct Borrows {
-    held: Vec<Held>,
+    held: Vec<BorrowedBranch>,
     last_number: u64,
     /// Other work has followed the early snapshot of these branches, and may have taken a lock.
     begun_early: Vec<BranchId>,
 }
 
-struct Held {
+struct BorrowedBranch {
     number: u64,
     name: ResourceName,
     database: Arc<dyn HeldDatabase>,
@@ -66,7 +66,7 @@ struct Held {
     is_left_behind: bool,
 }
 
-impl Held {
+impl BorrowedBranch {
     /// Whether it catches up after all other work.
     fn is_eager(&self) -> bool {
         self.is_raw || !self.can_block || matches!(self.snapshot, Snapshot::Pending(_))
@@ -88,7 +88,7 @@ impl Borrows {
         }
     }
 
-    fn get(&mut self, number: u64) -> Option<&mut Held> {
+    fn get(&mut self, number: u64) -> Option<&mut BorrowedBranch> {
         self.held.iter_mut().find(|held| held.number == number)
     }
 }
@@ -101,7 +101,7 @@ impl Context {
     /// Whether the program holds a branch that catches up after all other work.
     #[cfg(feature = "executor")]
     pub(crate) fn holds_eager_branch(&self) -> bool {
-        self.lock().borrows.held.iter().any(Held::is_eager)
+        self.lock().borrows.held.iter().any(BorrowedBranch::is_eager)
     }
 
     /// Whether a lock may have been taken elsewhere between the branch's snapshot and its first statement.
@@ -130,7 +130,7 @@ impl Context {
         }));
     }
 
-    fn waits(&self, mut is_chosen: impl FnMut(&mut Held) -> bool) -> Vec<BoxFuture<'static, ()>> {
+    fn waits(&self, mut is_chosen: impl FnMut(&mut BorrowedBranch) -> bool) -> Vec<BoxFuture<'static, ()>> {
         let mut parts = self.lock();
         let Parts { borrows, visibility, .. } = &mut *parts;
         let mut waits = Vec::new();
@@ -161,7 +161,7 @@ fn runtime_can_block() -> bool {
 }
 
 /// Records that the program holds a branch, until this is dropped.
-pub(crate) struct Loan(Borrower);
+pub(crate) struct BranchBorrow(Borrower);
 
 #[derive(Clone)]
 struct Borrower {
@@ -173,7 +173,7 @@ struct Borrower {
     is_setting: bool,
 }
 
-impl Loan {
+impl BranchBorrow {
     pub(crate) fn new(
         context: &Context,
         name: &ResourceName,
@@ -184,7 +184,7 @@ impl Loan {
         let borrows = &mut context.lock().borrows;
         borrows.last_number += 1;
         let (number, name) = (borrows.last_number, name.clone());
-        borrows.held.push(Held {
+        borrows.held.push(BorrowedBranch {
             number,
             name: name.clone(),
             database: Arc::clone(&database),
@@ -221,7 +221,7 @@ impl Loan {
     }
 }
 
-impl Drop for Loan {
+impl Drop for BranchBorrow {
     fn drop(&mut self) {
         let Borrower { context, name, number, .. } = &self.0;
         let held = context.lock().borrows.held.extract_if(.., |held| held.number == *number).next();
@@ -296,8 +296,8 @@ impl Watch {
 
     /// Keeps the transaction from committing until the result is dropped.
     #[cfg(feature = "sea-orm")]
-    pub(crate) fn hold_commit(&self) -> Option<super::tasks::Joined> {
-        self.0.as_ref().map(|borrower| super::tasks::Joined::new(&borrower.context))
+    pub(crate) fn hold_commit(&self) -> Option<super::tasks::JoinedWork> {
+        self.0.as_ref().map(|borrower| super::tasks::JoinedWork::new(&borrower.context))
     }
 
     /// Reads the statement's text, if it matters whether that is a query.
@@ -305,7 +305,7 @@ impl Watch {
     pub(crate) fn of_text<T: AsRef<str>>(mut self, text: impl FnOnce() -> T) -> Self {
         use pactum_guards::lexer::{Syntax, read};
 
-        let is_early = |held: &mut Held| matches!(held.snapshot, Snapshot::Early(_));
+        let is_early = |held: &mut BorrowedBranch| matches!(held.snapshot, Snapshot::Early(_));
         if let Some(borrower) = &mut self.0
             && borrower.context.lock().borrows.get(borrower.number).is_some_and(is_early)
         {

@@ -12,12 +12,12 @@ use super::savepoint::Savepoint;
 
 #[derive(Default)]
 pub(crate) struct Handles {
-    state: Mutex<State>,
+    state: Mutex<HandlesState>,
     savepoint_ended: Notify,
 }
 
 #[derive(Default)]
-struct State {
+struct HandlesState {
     has_failed: bool,
     /// The databases in which a conflict has made the local transaction fail.
     doomed: Vec<ResourceName>,
@@ -26,7 +26,7 @@ struct State {
 }
 
 /// A savepoint runs until this is dropped.
-pub(crate) struct Running<'a>(&'a Handles, &'a Arc<Savepoint>);
+pub(crate) struct RunningSavepoint<'a>(&'a Handles, &'a Arc<Savepoint>);
 
 impl Handles {
     /// Notes the end of a statement. `failure` says whether its error was a conflict that has doomed the local
@@ -55,7 +55,7 @@ impl Handles {
         &'a self,
         is_busy_elsewhere: impl Fn() -> bool,
         savepoint: &'a Arc<Savepoint>,
-    ) -> Running<'a> {
+    ) -> RunningSavepoint<'a> {
         loop {
             let (ended, is_busy) = (self.savepoint_ended.notified(), is_busy_elsewhere());
             {
@@ -65,19 +65,19 @@ impl Handles {
                     == 0
                 {
                     others.push(Arc::clone(savepoint));
-                    return Running(self, savepoint);
+                    return RunningSavepoint(self, savepoint);
                 }
             }
             timeout(UNPOLLED_AFTER.get(), ended).await.ok();
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, HandlesState> {
         self.state.lock()
     }
 }
 
-impl Drop for Running<'_> {
+impl Drop for RunningSavepoint<'_> {
     fn drop(&mut self) {
         self.0.lock().savepoints.retain(|other| !Arc::ptr_eq(other, self.1));
         self.0.savepoint_ended.notify_waiters();

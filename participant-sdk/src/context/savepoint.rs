@@ -11,17 +11,17 @@ use tokio::time::Instant;
 
 tokio::task_local! {
     /// The savepoints around the code that runs now, outermost first. A task can outlast those that it has inherited.
-    static AROUND: Vec<Around>;
+    static AROUND: Vec<EnclosingSavepoint>;
 }
 
 #[derive(Clone)]
-struct Around {
+struct EnclosingSavepoint {
     savepoint: Arc<Savepoint>,
     /// One value for each task between the savepoint and this code. It exists as long as that task.
     tasks: Vec<Weak<()>>,
 }
 
-fn around() -> Vec<Around> {
+fn around() -> Vec<EnclosingSavepoint> {
     AROUND.try_with(Vec::clone).unwrap_or_default()
 }
 
@@ -40,7 +40,7 @@ pub(super) fn inherit<F: Future>(work: F) -> impl Future<Output = F::Output> {
 
 /// Finds the innermost savepoint around this code for which `of_database` has a value, and notes that this code works in it.
 pub(crate) fn use_innermost<T>(of_database: impl Fn(&Arc<Savepoint>) -> Option<T>) -> Option<T> {
-    let find = |all: &Vec<Around>| {
+    let find = |all: &Vec<EnclosingSavepoint>| {
         let (around, found) = all.iter().rev().find_map(|it| Some((it, of_database(&it.savepoint)?)))?;
         let tasks = &mut around.savepoint.lock().tasks;
         tasks.retain(|task| task.strong_count() > 0 && !around.tasks.iter().any(|it| it.ptr_eq(task)));
@@ -51,10 +51,10 @@ pub(crate) fn use_innermost<T>(of_database: impl Fn(&Arc<Savepoint>) -> Option<T
 }
 
 #[derive(Default)]
-pub(crate) struct Savepoint(Mutex<State>);
+pub(crate) struct Savepoint(Mutex<SavepointState>);
 
 #[derive(Default)]
-struct State {
+struct SavepointState {
     waker: Option<Waker>,
     /// When the future was woken for a test, unless it was polled since.
     woken_at: Option<Instant>,
@@ -86,7 +86,7 @@ impl Savepoint {
     /// Runs a future inside the savepoint.
     pub(crate) fn enclose<F: Future>(self: &Arc<Self>, work: F) -> impl Future<Output = F::Output> {
         let mut all = around();
-        all.push(Around { savepoint: Arc::clone(self), tasks: Vec::new() });
+        all.push(EnclosingSavepoint { savepoint: Arc::clone(self), tasks: Vec::new() });
         AROUND.scope(all, work)
     }
 
@@ -127,7 +127,7 @@ impl Savepoint {
         state.was_entered || state.tasks.iter().any(|task| task.strong_count() > 0)
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, SavepointState> {
         self.0.lock()
     }
 }

@@ -263,16 +263,16 @@ impl Context {
 }
 
 /// Work that has begun. Its transaction cannot commit while this exists.
-pub(crate) struct Joined(pub(super) Context);
+pub(crate) struct JoinedWork(pub(super) Context);
 
-impl Joined {
+impl JoinedWork {
     pub(super) fn new(context: &Context) -> Self {
         context.begin_joined();
         Self(context.clone())
     }
 }
 
-impl Drop for Joined {
+impl Drop for JoinedWork {
     fn drop(&mut self) {
         self.0.end_joined();
     }

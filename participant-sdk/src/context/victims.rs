@@ -1,12 +1,12 @@
-//! Aborts the transactions that are queued behind the loser of a deadlock, so that hot rows do not deadlock again at once.
+//! Aborts the transactions that are queued behind the victim of a deadlock, so that hot rows do not deadlock again at once.
 //!
-//! While a deadlock lasts, other transactions queue up for its rows. If only the loser were aborted, these would take over its
-//! locks and form the next deadlock, faster than deadlocks are detected. So the younger transactions that wait for the loser,
+//! While a deadlock lasts, other transactions queue up for its rows. If only the victim were aborted, these would take over its
+//! locks and form the next deadlock, faster than deadlocks are detected. So the younger transactions that wait for the victim,
 //! directly or through others, *give way*: they are aborted too. `client/retry_queue.rs` then lets them run again one at a time.
 //!
 //! A *run* is one execution of a closure, and has a transaction of its own. A run gives way only if it is certain to be repeated:
 //!
-//! | State of a run | Meaning | If it is behind a loser | When its closure returns |
+//! | State of a run | Meaning | If it is behind a victim | When its closure returns |
 //! |---|---|---|---|
 //! | Repeatable | The closure is running, and would be repeated. | Aborted, if there is time for another run | Protected |
 //! | Protected | The closure would not be repeated, or its commit has begun. | Protected | Protected |
@@ -31,17 +31,17 @@ struct Table {
     /// The lock waits that each resource has last reported, as pairs of a waiting transaction and the lock's holder.
     /// The key is the random number in the resource's [`Waits`].
     waits: BTreeMap<u64, Vec<(Gid, Gid)>>,
-    runs: BTreeMap<Gid, Entry>,
+    runs: BTreeMap<Gid, RunEntry>,
 }
 
-struct Entry {
-    state: State,
+struct RunEntry {
+    state: RunState,
     /// The younger transactions that were waiting for this run when it was aborted. `None` until then.
     behind: Option<Vec<Gid>>,
 }
 
 /// The state of a run. The table at the top of this file explains each one.
-enum State {
+enum RunState {
     Repeatable {
         abort: Abort,
         /// After this moment, the total timeout for all runs of the closure leaves too little time for another run.
@@ -51,8 +51,8 @@ enum State {
     Aborted,
 }
 
-impl State {
-    /// Call this for a run that waits for the loser of a deadlock. If the run may still be aborted and repeated, marks
+impl RunState {
+    /// Call this for a run that waits for the victim of a deadlock. If the run may still be aborted and repeated, marks
     /// it as aborted, and returns the function that aborts it.
     fn give_way(&mut self, now: Instant) -> Option<Abort> {
         match std::mem::replace(self, Self::Aborted) {
@@ -102,23 +102,23 @@ pub(crate) fn note_abort(gid: Gid) {
 
     // Skip a run that was aborted only to give way. It has not lost a deadlock itself, so the runs that wait for it are
     // not aborted.
-    if let Some(run) = runs.get_mut(&gid).filter(|run| !matches!(run.state, State::Aborted)) {
+    if let Some(run) = runs.get_mut(&gid).filter(|run| !matches!(run.state, RunState::Aborted)) {
         run.behind.get_or_insert_with(|| younger_behind(gid, waits.values().flatten().copied()));
     }
 }
 
-/// Returns the transactions that are younger than the loser, and wait for it directly or through others.
-fn younger_behind(loser: Gid, waits: impl Iterator<Item = (Gid, Gid)> + Clone) -> Vec<Gid> {
-    // A transaction in the queue of a connection pool may need quite different rows. So that queue is followed only if the loser
+/// Returns the transactions that are younger than the victim, and wait for it directly or through others.
+fn younger_behind(victim: Gid, waits: impl Iterator<Item = (Gid, Gid)> + Clone) -> Vec<Gid> {
+    // A transaction in the queue of a connection pool may need quite different rows. So that queue is followed only if the victim
     // was waiting for a pool too, which shows that connections are what the transactions compete for.
-    let follows_pools = waits.clone().any(|(waiter, holder)| waiter == loser && is_pool(holder));
+    let follows_pools = waits.clone().any(|(waiter, holder)| waiter == victim && is_pool(holder));
     let mut waiters_of: BTreeMap<Gid, Vec<Gid>> = BTreeMap::new();
     for (waiter, holder) in waits.filter(|(waiter, _)| follows_pools || !is_pool(*waiter)) {
         waiters_of.entry(holder).or_default().push(waiter);
     }
 
     let mut behind = BTreeSet::new();
-    let mut next = vec![loser];
+    let mut next = vec![victim];
     while let Some(gid) = next.pop() {
         behind.insert(gid);
         next.extend(waiters_of.remove(&gid).unwrap_or_default());
@@ -126,18 +126,18 @@ fn younger_behind(loser: Gid, waits: impl Iterator<Item = (Gid, Gid)> + Clone) -
 
     // Transaction ids are ordered by the time at which the transactions began, so a greater id is a younger
     // transaction.
-    behind.into_iter().filter(|gid| *gid > loser && !is_pool(*gid)).collect()
+    behind.into_iter().filter(|gid| *gid > victim && !is_pool(*gid)).collect()
 }
 
 /// One run of a closure. It stays in the table until this guard is dropped.
-pub(crate) struct Run(Gid);
+pub(crate) struct RunGuard(Gid);
 
-impl Run {
+impl RunGuard {
     /// Adds a run to the table. Up to the moment `until`, the run may be made to give way by a call of `abort`. A run
     /// without `abort` never gives way.
     pub(crate) fn new(gid: Gid, abort: Option<Abort>, until: Option<Instant>) -> Self {
-        let state = abort.map_or(State::Protected, |abort| State::Repeatable { abort, until });
-        table().runs.insert(gid, Entry { state, behind: None });
+        let state = abort.map_or(RunState::Protected, |abort| RunState::Repeatable { abort, until });
+        table().runs.insert(gid, RunEntry { state, behind: None });
         Self(gid)
     }
 
@@ -145,10 +145,11 @@ impl Run {
     /// protected from now on.
     pub(crate) fn finish(&self) -> bool {
         let before = table().runs.get_mut(&self.0).map(|run| {
-            let next = if matches!(run.state, State::Aborted) { State::Aborted } else { State::Protected };
+            let next =
+                if matches!(run.state, RunState::Aborted) { RunState::Aborted } else { RunState::Protected };
             std::mem::replace(&mut run.state, next)
         });
-        matches!(before, Some(State::Aborted))
+        matches!(before, Some(RunState::Aborted))
     }
 
     /// Call this if the run has lost a deadlock. Aborts the younger runs that were waiting for it, if they can be
@@ -166,7 +167,7 @@ impl Run {
     }
 }
 
-impl Drop for Run {
+impl Drop for RunGuard {
     fn drop(&mut self) {
         // Drop the entry after the table's lock is released, because the entry's `Abort` function may hold the last
         // reference to the application.
@@ -184,47 +185,48 @@ mod tests {
 
     #[test]
     fn only_younger_transactions_that_wait_for_the_loser_are_behind_it() {
-        let [old, winner, loser, direct, indirect, other, its_holder] =
+        let [old, winner, victim, direct, indirect, other, its_holder] =
             [1, 2, 3, 4, 5, 6, 7].map(Gid::last_of);
         let waits = [
-            (winner, loser),
-            (loser, winner),
-            (direct, loser),
+            (winner, victim),
+            (victim, winner),
+            (direct, victim),
             (old, winner),
             (indirect, old),
             (other, its_holder),
         ];
-        assert_eq!(younger_behind(loser, waits.into_iter()), [direct, indirect]);
+        assert_eq!(younger_behind(victim, waits.into_iter()), [direct, indirect]);
     }
 
     #[test]
     fn the_queue_of_a_pool_is_behind_the_loser_only_if_that_waits_for_a_pool() {
-        let [winner, loser, queued] = [1, 2, 3].map(Gid::last_of);
-        let waits = [(pool(0), loser), (winner, pool(0)), (queued, pool(0)), (pool(1), winner)];
-        let behind = |holder| younger_behind(loser, waits.into_iter().chain([(loser, holder)]));
+        let [winner, victim, queued] = [1, 2, 3].map(Gid::last_of);
+        let waits = [(pool(0), victim), (winner, pool(0)), (queued, pool(0)), (pool(1), winner)];
+        let behind = |holder| younger_behind(victim, waits.into_iter().chain([(victim, holder)]));
         assert_eq!(behind(winner), []);
         assert_eq!(behind(pool(1)), [queued]);
     }
 
     #[test]
     fn a_run_that_commits_or_cannot_be_repeated_does_not_give_way() {
-        let run = |millis, spared_from| Run::new(Gid::last_of(millis), Some(Box::new(|| ())), spared_from);
-        let [loser, waiting, committing] = [101, 102, 103].map(|millis| run(millis, None));
-        let once = Run::new(Gid::last_of(104), None, None);
+        let run =
+            |millis, spared_from| RunGuard::new(Gid::last_of(millis), Some(Box::new(|| ())), spared_from);
+        let [victim, waiting, committing] = [101, 102, 103].map(|millis| run(millis, None));
+        let once = RunGuard::new(Gid::last_of(104), None, None);
         let early = run(105, Some(Instant::now() + std::time::Duration::from_hours(1)));
         let late = run(106, Some(Instant::now()));
         let others = [&waiting, &committing, &once, &early, &late];
-        let wait = |run: &Run| LockWait {
+        let wait = |run: &RunGuard| LockWait {
             gid: run.0,
             branch: BranchId::new(1),
-            holder: LockHolder::Transaction(loser.0),
+            holder: LockHolder::Transaction(victim.0),
         };
         let waits = Waits::new();
         waits.set(&others.map(wait));
-        note_abort(loser.0);
+        note_abort(victim.0);
         drop(waits);
         committing.finish();
-        loser.abort_those_behind();
-        assert_eq!(others.map(Run::finish), [true, false, false, true, false]);
+        victim.abort_those_behind();
+        assert_eq!(others.map(RunGuard::finish), [true, false, false, true, false]);
     }
 }

@@ -11,7 +11,7 @@ use tokio::task::futures::TaskLocalFuture;
 
 use super::savepoint::inherit;
 use super::state::{CURRENT, Context};
-use super::tasks::{Joined, Scope};
+use super::tasks::{JoinedWork, Scope};
 
 /// Runs a future inside a transaction: `client.reserve(request).with(&tx).await?`.
 ///
@@ -41,14 +41,15 @@ impl Context {
         T: Send + 'static,
         W: Future<Output = Result<T, E>> + Send + 'static,
     {
-        let (work, task) = (work(self.clone()), Spawned { joined: Joined::new(self), has_succeeded: false });
+        let (work, task) =
+            (work(self.clone()), Spawned { joined: JoinedWork::new(self), has_succeeded: false });
         tokio::spawn(inherit(async move { work.await.inspect(|_| task.succeeded()) }).with(self))
     }
 }
 
 /// A task of [`Context::spawn`]. Its transaction cannot commit while this exists.
 struct Spawned {
-    joined: Joined,
+    joined: JoinedWork,
     has_succeeded: bool,
 }
 

@@ -27,7 +27,7 @@ use tokio::time::{sleep, timeout, timeout_at};
 
 use super::error::KeyError;
 use super::key::Key;
-use super::turns::Ticket;
+use super::turns::KeyPermit;
 use crate::context::Context;
 use crate::error::Unreachable;
 use crate::postgres::PostgresResource;
@@ -39,9 +39,9 @@ use crate::postgres::owned::facts_of;
 use crate::postgres::rolled_back::RolledBack;
 use crate::postgres::sessions::key_locks;
 use crate::postgres::sessions::sql::{abort_reason, leads_astray};
-use crate::postgres::state::Inner;
+use crate::postgres::state::PostgresDatabase;
 use crate::sql::branch::Branch;
-use crate::sql::database::Database;
+use crate::sql::database::SqlDatabase;
 use crate::sql::errors::{BranchError, local_failure};
 use crate::sql::limits::limited;
 use crate::sql::options::BeginOptions;
@@ -79,7 +79,7 @@ type Found = Result<Option<String>, KeyError>;
 
 /// What a call needs from the coordinators: the cluster's name for writing a note, and the state of the transaction
 /// that a note names.
-pub(crate) trait Coordinators: Sync {
+pub(crate) trait KeyCoordinators: Sync {
     /// The cluster's name, once it is known.
     fn cluster(&self) -> Option<Cluster>;
 
@@ -92,15 +92,15 @@ pub(crate) trait Coordinators: Sync {
 
 /// One call that has an idempotency key.
 #[derive(Clone, Copy)]
-pub(crate) struct Call<'a> {
-    coordinators: &'a dyn Coordinators,
-    inner: &'a Arc<Inner>,
+pub(crate) struct KeyedCall<'a> {
+    coordinators: &'a dyn KeyCoordinators,
+    inner: &'a Arc<PostgresDatabase>,
     key: &'a Key,
 }
 
-impl<'a> Call<'a> {
+impl<'a> KeyedCall<'a> {
     pub(crate) fn new<D>(
-        coordinators: &'a dyn Coordinators,
+        coordinators: &'a dyn KeyCoordinators,
         database: &'a PostgresResource<D>,
         key: &'a Key,
     ) -> Self {
@@ -117,13 +117,13 @@ impl<'a> Call<'a> {
     }
 
     async fn unless_down(self, step: BoxFuture<'a, Found>) -> Found {
-        let found = Database::availability(&**self.inner).unless_down(step).await;
+        let found = SqlDatabase::availability(&**self.inner).unless_down(step).await;
         found.map_err(|outage| BranchError::no_connection(&outage))?
     }
 
     async fn take_turn(self, tx: &Context) -> Result<(), KeyError> {
         let Key { scope, name, .. } = self.key;
-        let ticket = Ticket::new((Arc::as_ptr(self.inner).addr(), scope.clone(), name.clone()));
+        let ticket = KeyPermit::new((Arc::as_ptr(self.inner).addr(), scope.clone(), name.clone()));
         let turn = timeout(tx.time_left(), ticket.turn()).await.map_err(|_elapsed| KeyError::InUse(None))?;
 
         let name = key_locks::name(scope, name);
@@ -237,9 +237,9 @@ impl<'a> Call<'a> {
         Ok(())
     }
 
-    fn wait(self, deadline: Instant) -> Wait {
+    fn wait(self, deadline: Instant) -> KeyWait {
         let began = Instant::now();
-        Wait { began, longest: self.key.options.lock_time_max(deadline.saturating_duration_since(began)) }
+        KeyWait { began, longest: self.key.options.lock_time_max(deadline.saturating_duration_since(began)) }
     }
 
     /// Claims the key and stores the work's result in the work's transaction (step 3).
@@ -323,12 +323,12 @@ fn silence_max(deadline: Instant) -> Duration {
 }
 
 /// A wait for another call with the same key. It has the same time limit and the same error as a wait for a lock.
-struct Wait {
+struct KeyWait {
     began: Instant,
     longest: Duration,
 }
 
-impl Wait {
+impl KeyWait {
     /// Sleeps between two polls, for a quarter of the time waited so far. Fails with the message `why` once the time
     /// limit is over.
     async fn pause(&self, why: &str) -> Result<(), KeyError> {

@@ -15,12 +15,12 @@ type Queues = BTreeMap<Name, (Arc<tokio::sync::Mutex<()>>, usize)>;
 static QUEUES: Mutex<Queues> = Mutex::new(BTreeMap::new());
 
 /// A call that has a key or waits for it.
-pub(super) struct Ticket {
+pub(super) struct KeyPermit {
     name: Name,
     queue: Arc<tokio::sync::Mutex<()>>,
 }
 
-impl Ticket {
+impl KeyPermit {
     pub(super) fn new(name: Name) -> Self {
         let mut queues = QUEUES.lock();
         let (queue, tickets) = queues.entry(name.clone()).or_default();
@@ -33,7 +33,7 @@ impl Ticket {
     }
 }
 
-impl Drop for Ticket {
+impl Drop for KeyPermit {
     fn drop(&mut self) {
         let mut queues = QUEUES.lock();
         match queues.get_mut(&self.name) {

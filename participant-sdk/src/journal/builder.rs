@@ -14,7 +14,7 @@ use sqlx::PgPool;
 use super::Journaled;
 use super::calls::{Call, Closure, Closures, Confirmation, Reservation, Reserve, decode, encode};
 use super::entries::{Journal, Times};
-use super::table::Store;
+use super::table::JournalTable;
 use crate::error::BoxError;
 use crate::participant::lifecycle::StartError;
 
@@ -146,7 +146,7 @@ where
         let from_json: Closure<_> =
             Box::new(move |call, request, _| Ok(typed(call, decode("request", request)?)));
         let journal = Journal::new(
-            Store::new(resource, self.pool),
+            JournalTable::new(resource, self.pool),
             Closures { check, reserve: from_json, confirm, cancel },
             self.times,
         );

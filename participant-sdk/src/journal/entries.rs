@@ -15,7 +15,7 @@ use uuid::Uuid;
 use super::ReserveError;
 use super::calls::{Call, Closure, Closures, Confirmation, Reservation, call};
 use super::rules::{Ending, Fact, State};
-use super::table::{Change, Claim, Store, Stored};
+use super::table::{CallClaim, Change, JournalTable, Stored};
 use crate::context::Context;
 use crate::participant::enlister::{EnlistError, Enlister};
 use crate::participant::resource::{BranchContext, HookError};
@@ -32,7 +32,7 @@ pub(super) struct Times {
 
 /// What all clones of a resource share.
 pub(super) struct Journal {
-    pub(super) store: Store,
+    pub(super) store: JournalTable,
     pub(super) times: Times,
     closures: Closures,
     memory: Mutex<Memory>,
@@ -52,7 +52,7 @@ struct Unknown<'a>(&'a Journal, Option<&'a PreparedName>);
 type Reserve = Closure<Reservation<String>>;
 
 impl Journal {
-    pub(super) fn new(store: Store, closures: Closures, times: Times) -> Self {
+    pub(super) fn new(store: JournalTable, closures: Closures, times: Times) -> Self {
         Self { store, times, closures, memory: Mutex::default() }
     }
 
@@ -188,7 +188,7 @@ impl Journal {
         fact: Fact,
         is_urgent: bool,
     ) -> Result<Option<(Option<Uuid>, State)>, HookError> {
-        let claim = Some(Claim { time: self.times.timeout + CLAIM_MARGIN.get(), is_urgent });
+        let claim = Some(CallClaim { time: self.times.timeout + CLAIM_MARGIN.get(), is_urgent });
         match self.store.apply(Change { claim, ..Change::new(name, key, fact) }).await? {
             Some(stored) => Ok(Some((stored.key, self.call_owed(name, stored).await?))),
             None => Ok(None),

@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use super::entries::Journal;
 use super::rules::{Effect, Fact, State};
-use super::table::{Change, Listed, word};
+use super::table::{Change, ListedEntry, word};
 use super::{Journaled, sweeper};
 use crate::participant::enlister::Enlister;
 use crate::participant::examine::{BranchFinding, BranchPresence, BranchQuestion, PreparedFindings};
@@ -169,7 +169,7 @@ impl Journal {
         })
     }
 
-    fn finding(&self, Listed { name, key, state, error, age, .. }: &Listed) -> BranchFinding {
+    fn finding(&self, ListedEntry { name, key, state, error, age, .. }: &ListedEntry) -> BranchFinding {
         let mut finding = match (ended(*state), key) {
             (Some(presence), _) => BranchFinding::new(name.clone(), presence),
             (None, Some(key)) if *state != State::Trying && !self.memory().votes.contains_key(name) => {

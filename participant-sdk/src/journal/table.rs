@@ -18,7 +18,7 @@ use crate::postgres::install::Tables;
 use crate::postgres::sessions::checks;
 use crate::postgres::sessions::sql::{Literal, SYNCHRONOUS, Sql};
 use crate::postgres::sessions::warnings::unwarned;
-use crate::postgres::state::Inner;
+use crate::postgres::state::PostgresDatabase;
 use crate::sql::ending::Failed;
 use crate::sql::limits::{bounded, prompt};
 
@@ -102,8 +102,8 @@ const DELETE: &str = "DELETE FROM pactum_participant.journal WHERE resource = $1
         AND deadline < now() AND state = ANY ($3) LIMIT $4 FOR UPDATE SKIP LOCKED)";
 
 /// The entries of one resource.
-pub(crate) struct Store {
-    inner: Arc<Inner>,
+pub(crate) struct JournalTable {
+    inner: Arc<PostgresDatabase>,
     instance: Uuid,
     started: Instant,
 }
@@ -119,12 +119,12 @@ pub(crate) struct Change<'a> {
     pub(crate) request: Option<(&'a str, Duration)>,
     pub(crate) receipt: Option<&'a str>,
     /// Set if the writer would make the call that is then owed.
-    pub(crate) claim: Option<Claim>,
+    pub(crate) claim: Option<CallClaim>,
 }
 
 /// Keeps other processes from making the same call. That is only polite: calls may be repeated.
 #[derive(Clone, Copy)]
-pub(crate) struct Claim {
+pub(crate) struct CallClaim {
     pub(crate) time: Duration,
     /// It does not wait for an earlier claim, or for the pause after a failure.
     pub(crate) is_urgent: bool,
@@ -142,7 +142,7 @@ pub(crate) struct Stored {
 }
 
 /// An entry as recovery and operators see it.
-pub(crate) struct Listed {
+pub(crate) struct ListedEntry {
     pub(crate) name: PreparedName,
     pub(crate) key: Option<Uuid>,
     pub(crate) state: State,
@@ -158,10 +158,10 @@ impl<'a> Change<'a> {
     }
 }
 
-impl Store {
+impl JournalTable {
     /// It makes connections of its own, since branches may occupy all of the pool's.
     pub(crate) fn new(name: ResourceName, pool: PgPool) -> Self {
-        let inner = Inner::new(name, ServicePool::new(pool.clone()), pool, true);
+        let inner = PostgresDatabase::new(name, ServicePool::new(pool.clone()), pool, true);
         inner.settings().is_journal = true;
         Self { inner: Arc::new(inner), instance: Uuid::new_v4(), started: Instant::now() }
     }
@@ -211,7 +211,7 @@ impl Store {
             // The connection may have been dead. A fact that is applied twice changes nothing more.
             Err(Failed::Lost(_)) => {
                 // The claim that it finds may be its own.
-                let claim = change.claim.map(|claim| Claim { is_urgent: true, ..claim });
+                let claim = change.claim.map(|claim| CallClaim { is_urgent: true, ..claim });
                 Ok(self.write(Change { claim, ..change }).await?)
             }
             written => Ok(written?),
@@ -282,16 +282,20 @@ impl Store {
     }
 
     /// The cluster's entries that need a decision, oldest first.
-    pub(crate) async fn undecided(&self, cluster: &Cluster) -> Result<Vec<Listed>, HookError> {
+    pub(crate) async fn undecided(&self, cluster: &Cluster) -> Result<Vec<ListedEntry>, HookError> {
         self.unended(cluster, State::needs_decision).await
     }
 
     /// Those that are decided, and whose confirm or cancel has not succeeded.
-    pub(crate) async fn owed(&self, cluster: &Cluster) -> Result<Vec<Listed>, HookError> {
+    pub(crate) async fn owed(&self, cluster: &Cluster) -> Result<Vec<ListedEntry>, HookError> {
         self.unended(cluster, |state| state.owes().is_some() && state.effect().is_none()).await
     }
 
-    async fn unended(&self, cluster: &Cluster, wanted: fn(State) -> bool) -> Result<Vec<Listed>, HookError> {
+    async fn unended(
+        &self,
+        cluster: &Cluster,
+        wanted: fn(State) -> bool,
+    ) -> Result<Vec<ListedEntry>, HookError> {
         let uptime = self.started.elapsed();
         let prefix = format!("{}{cluster}:", PreparedName::PREFIX);
         let query = sqlx::query(UNENDED).bind(self.name().as_str()).bind(prefix).bind(words(wanted));
@@ -304,7 +308,7 @@ impl Store {
     }
 
     /// For operators: the entries of these branches.
-    pub(crate) async fn named(&self, names: Vec<String>) -> Result<Vec<Listed>, HookError> {
+    pub(crate) async fn named(&self, names: Vec<String>) -> Result<Vec<ListedEntry>, HookError> {
         let uptime = self.started.elapsed();
         let query = sqlx::query(NAMED).bind(self.name().as_str()).bind(names);
         let mut control = self.inner.monitoring().acquire().await?;
@@ -315,11 +319,11 @@ impl Store {
         )?)
     }
 
-    fn listed(&self, row: &PgRow, uptime: Duration) -> Result<Listed, sqlx::Error> {
+    fn listed(&self, row: &PgRow, uptime: Duration) -> Result<ListedEntry, sqlx::Error> {
         let age = Duration::try_from_secs_f64(row.try_get("age")?).unwrap_or_default();
         let is_foreign =
             row.try_get::<Option<Uuid>, _>("working")?.is_some_and(|instance| instance != self.instance);
-        Ok(Listed {
+        Ok(ListedEntry {
             name: parsed(row.try_get("name")?)?,
             key: row.try_get("key")?,
             state: state(row.try_get("state")?)?,

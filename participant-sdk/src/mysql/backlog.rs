@@ -6,15 +6,15 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use pactum_core::id::{PreparedName, ResourceName};
 
-use super::state::Inner;
+use super::state::MysqlDatabase;
 use super::{MysqlResource, sessions};
 use crate::participant::health::availability::Availability;
 use crate::participant::resource::HookError;
 use crate::sql::backlog::{AsListing, Backlog, Listing};
-use crate::sql::database::Database as _;
+use crate::sql::database::SqlDatabase as _;
 use crate::sql::limits::prompt;
 
-impl Listing for Inner {
+impl Listing for MysqlDatabase {
     fn resource(&self) -> &ResourceName {
         &self.name
     }

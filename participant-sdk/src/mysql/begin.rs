@@ -21,9 +21,9 @@ use sqlx::{MySql, MySqlConnection, MySqlPool, SqlSafeStr as _};
 use sqlx_core::transaction::TransactionManager as _;
 
 use super::names::{Xid, take_name};
-use super::server::{Kind, Server};
+use super::server::{MysqlServer, ServerKind};
 use super::sql::{NO_SUCH_XID, Sql, abort_reason, column, count, is_lost, is_on, number, send};
-use super::state::Inner;
+use super::state::MysqlDatabase;
 use super::write_counts::{WRITES, WriteCounts};
 use super::{marker, restart};
 use crate::context::Context;
@@ -33,42 +33,42 @@ use crate::sql::errors::{BranchError, local_failure};
 use crate::sql::limits::{bounded, limited};
 use crate::sql::lock_waits::Cancelling;
 use crate::sql::options::BeginOptions;
-use crate::sql::pool::{self, Doubtful, InTransaction, RollBack, Source as _};
+use crate::sql::pool::{self, Doubtful, OpenSession, PoolSource as _, RollBack};
 
 /// The settings that a branch may change for good, in one text. See [`LocalTransaction::reusable`].
-fn settings(sql: Sql, kind: Kind) -> Sql {
+fn settings(sql: Sql, kind: ServerKind) -> Sql {
     sql.text(
         "CONCAT_WS(',', DATABASE(), CURRENT_ROLE(), @@SESSION.sql_mode, @@SESSION.time_zone, @@SESSION.autocommit, \
          @@SESSION.character_set_client, @@SESSION.character_set_results, @@SESSION.collation_connection, \
          @@SESSION.foreign_key_checks, @@SESSION.unique_checks, ",
     )
     .text(match kind {
-        Kind::MariaDb => "@@SESSION.tx_isolation)",
-        Kind::Mysql => "@@SESSION.transaction_isolation)",
+        ServerKind::MariaDb => "@@SESSION.tx_isolation)",
+        ServerKind::Mysql => "@@SESSION.transaction_isolation)",
     })
 }
 
 /// Whether the settings are those from before the branch.
-pub(super) fn settings_kept(sql: Sql, kind: Kind) -> Sql {
+pub(super) fn settings_kept(sql: Sql, kind: ServerKind) -> Sql {
     settings(sql, kind).text(" <=> @pactum_settings")
 }
 
 /// Restores what `begin` has set, after the branch has ended. `GET_LOCK` belongs to the session, and the service can no
 /// longer release it.
-pub(super) fn restore(sql: Sql, kind: Kind) -> Sql {
+pub(super) fn restore(sql: Sql, kind: ServerKind) -> Sql {
     restore_limits(sql.text("SET SESSION TRANSACTION READ WRITE; DO RELEASE_ALL_LOCKS(); "), kind)
 }
 
 /// The setting that limits the time of a statement.
-fn statement_time(kind: Kind) -> &'static str {
+fn statement_time(kind: ServerKind) -> &'static str {
     match kind {
-        Kind::MariaDb => "max_statement_time",
-        Kind::Mysql => "max_execution_time",
+        ServerKind::MariaDb => "max_statement_time",
+        ServerKind::Mysql => "max_execution_time",
     }
 }
 
 /// The assignments that keep the session's time limits in variables.
-pub(crate) fn save_limits(sql: Sql, kind: Kind) -> Sql {
+pub(crate) fn save_limits(sql: Sql, kind: ServerKind) -> Sql {
     sql.text(
         "@pactum_idle = @@SESSION.wait_timeout, @pactum_lock = @@SESSION.innodb_lock_wait_timeout, \
          @pactum_tables = @@SESSION.lock_wait_timeout, @pactum_statement = @@SESSION.",
@@ -77,7 +77,7 @@ pub(crate) fn save_limits(sql: Sql, kind: Kind) -> Sql {
 }
 
 /// The assignments of a branch's time limits, in a later statement than [`save_limits`].
-pub(crate) fn limit(sql: Sql, kind: Kind, options: BeginOptions, left: Duration) -> Sql {
+pub(crate) fn limit(sql: Sql, kind: ServerKind, options: BeginOptions, left: Duration) -> Sql {
     // The database must end the transaction if this process is paused or disconnected.
     let idle = seconds(left.saturating_add(ABANDONED_GRACE.get()));
     let sql = shorter(sql.text("wait_timeout = "), "@pactum_idle", idle);
@@ -86,13 +86,13 @@ pub(crate) fn limit(sql: Sql, kind: Kind, options: BeginOptions, left: Duration)
     // 0 is no limit. MariaDB counts seconds with a fraction, and MySQL milliseconds.
     let usual = "IF(@pactum_statement > 0, @pactum_statement, ~0)";
     match kind {
-        Kind::MariaDb => sql.text("LEAST(").text(usual).text(", ").splice(&seconds(left)).text(")"),
-        Kind::Mysql => shorter(sql, usual, seconds(left).saturating_mul(1000)),
+        ServerKind::MariaDb => sql.text("LEAST(").text(usual).text(", ").splice(&seconds(left)).text(")"),
+        ServerKind::Mysql => shorter(sql, usual, seconds(left).saturating_mul(1000)),
     }
 }
 
 /// The statement that undoes [`limit`].
-pub(crate) fn restore_limits(sql: Sql, kind: Kind) -> Sql {
+pub(crate) fn restore_limits(sql: Sql, kind: ServerKind) -> Sql {
     sql.text(
         "SET SESSION wait_timeout = @pactum_idle, innodb_lock_wait_timeout = @pactum_lock, \
          lock_wait_timeout = @pactum_tables, ",
@@ -102,7 +102,13 @@ pub(crate) fn restore_limits(sql: Sql, kind: Kind) -> Sql {
 }
 
 /// The statements that begin a branch.
-fn statement(sql: Sql, options: BeginOptions, name: &PreparedName, server: &Server, left: Duration) -> Sql {
+fn statement(
+    sql: Sql,
+    options: BeginOptions,
+    name: &PreparedName,
+    server: &MysqlServer,
+    left: Duration,
+) -> Sql {
     let sql = settings(sql.text("SET @pactum_settings = "), server.kind);
     let sql = save_limits(sql.text(", "), server.kind);
     let sql = take_name(sql.text(", @pactum_named = "), name);
@@ -142,10 +148,10 @@ fn seconds(length: Duration) -> u32 {
 /// An open local transaction. It is rolled back when dropped.
 #[derive(Debug)]
 pub(crate) struct LocalTransaction {
-    session: InTransaction<XaRollback>,
+    session: OpenSession<XaRollback>,
     pub(super) name: PreparedName,
     pub(super) xid: Xid,
-    pub(super) server: Arc<Server>,
+    pub(super) server: Arc<MysqlServer>,
     options: BeginOptions,
     user: Option<Context>,
     age: Age,
@@ -163,7 +169,7 @@ impl LocalTransaction {
     /// Begins a transaction on a connection of the pool, for work that ends at `deadline`. Dropping the
     /// future at any await does not harm the pool.
     pub(super) async fn begin(
-        inner: &Inner,
+        inner: &MysqlDatabase,
         name: &PreparedName,
         deadline: Instant,
         options: BeginOptions,
@@ -218,8 +224,8 @@ impl Local for LocalTransaction {
 
     async fn isolation(&mut self) -> Result<String, AbortReason> {
         let sql = Sql::default().text(match self.server.kind {
-            Kind::MariaDb => "SELECT @@SESSION.tx_isolation",
-            Kind::Mysql => "SELECT @@SESSION.transaction_isolation",
+            ServerKind::MariaDb => "SELECT @@SESSION.tx_isolation",
+            ServerKind::Mysql => "SELECT @@SESSION.transaction_isolation",
         });
         let rows = bounded(send(self.connection(), sql)).await;
         let name = rows.and_then(|rows| column(rows.last().ok_or(sqlx::Error::RowNotFound)?, 0));
@@ -279,7 +285,7 @@ impl Local for LocalTransaction {
     #[cfg(feature = "executor")]
     fn note_statement(&mut self, text: &str) {
         self.has_fleeting_lock |=
-            self.server.kind == Kind::MariaDb && super::locks::takes_shared_lock(text.as_bytes());
+            self.server.kind == ServerKind::MariaDb && super::locks::takes_shared_lock(text.as_bytes());
     }
 
     fn connection(&mut self) -> &mut MySqlConnection {
@@ -300,8 +306,8 @@ impl Local for LocalTransaction {
 }
 
 async fn begin_on(
-    inner: &Inner,
-    server: &Arc<Server>,
+    inner: &MysqlDatabase,
+    server: &Arc<MysqlServer>,
     connection: PoolConnection<MySql>,
     name: &PreparedName,
     deadline: Instant,
@@ -338,7 +344,7 @@ async fn begin_on(
         write_counts: Arc::clone(&inner.write_counts),
     };
     let mut local = LocalTransaction {
-        session: InTransaction::new(beginning, how),
+        session: OpenSession::new(beginning, how),
         name: name.clone(),
         xid,
         server: Arc::clone(server),
@@ -375,7 +381,7 @@ pub(super) fn let_go(mut connection: PoolConnection<MySql>) {
 struct XaRollback {
     pool: MySqlPool,
     xid: Option<Xid>,
-    kind: Kind,
+    kind: ServerKind,
     cancelling: Arc<Cancelling>,
     write_counts: Arc<WriteCounts>,
 }

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use sqlx::MySqlConnection;
 
 use super::MysqlResource;
-use super::state::Inner;
+use super::state::MysqlDatabase;
 use crate::context::Context;
 use crate::participant::resource::BranchContext;
 use crate::sql::branch::Branch;
@@ -25,7 +25,7 @@ impl MysqlResource {
         deprecated = "a handle runs statements only with Pactum's feature `executor`"
     )]
     pub fn on(&self, context: &Context) -> MysqlHandle {
-        MysqlHandle::new(Arc::<Inner>::clone(&self.inner), context, BeginOptions::new())
+        MysqlHandle::new(Arc::<MysqlDatabase>::clone(&self.inner), context, BeginOptions::new())
     }
 
     /// Like [`on`](Self::on), with options such as an isolation level.
@@ -34,7 +34,7 @@ impl MysqlResource {
         deprecated = "a handle runs statements only with Pactum's feature `executor`"
     )]
     pub fn on_with(&self, context: &Context, options: BeginOptions) -> MysqlHandle {
-        MysqlHandle::new(Arc::<Inner>::clone(&self.inner), context, options)
+        MysqlHandle::new(Arc::<MysqlDatabase>::clone(&self.inner), context, options)
     }
 
     /// Begins a branch of the context's global transaction, with the session's isolation.
@@ -124,17 +124,17 @@ impl MysqlBranch {
 
 /// Not `async`, so that its future is compiled once, in this crate.
 fn begin<'a>(
-    inner: &'a Arc<Inner>,
+    inner: &'a Arc<MysqlDatabase>,
     context: &'a Context,
     options: BeginOptions,
-) -> BoxFuture<'a, Result<Branch<Inner>, BranchError>> {
+) -> BoxFuture<'a, Result<Branch<MysqlDatabase>, BranchError>> {
     Box::pin(Branch::begin(inner, context, options))
 }
 
 /// The connection of a [`MysqlBranch`]. With the feature `executor`, Pactum sees each statement on it, so a lock in any database guards
 /// all others.
 #[derive(Debug)]
-pub struct BranchConnection(Branch<Inner>);
+pub struct BranchConnection(Branch<MysqlDatabase>);
 
 impl BranchConnection {
     /// The connection of sqlx, for code that needs that type. Pactum does not see its statements, so only one database's can be in

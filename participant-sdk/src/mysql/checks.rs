@@ -8,10 +8,10 @@ use uuid::Uuid;
 
 use super::guards::NOT_ROW;
 use super::marker;
-use super::server::{Kind, Server};
+use super::server::{MysqlServer, ServerKind};
 use super::sessions::{anchor, is_denied, prepared};
 use super::sql::{NO_SUCH_TABLE, ROLLED_BACK, SYNTAX, Sql, column, number, prepare_and_detach, send};
-use super::state::Inner;
+use super::state::MysqlDatabase;
 use crate::participant::resource::{HookError, Registration};
 use crate::sql::ending::Failed;
 use crate::sql::errors::{describe, unsettled};
@@ -41,7 +41,7 @@ const LOCK_TRIAL: &str = "SELECT 1 FROM DUAL WHERE GET_LOCK('pactum-probe', 0)";
 type Variables = BTreeMap<String, String>;
 
 /// The hook `check`.
-pub(super) async fn check(inner: &Inner) -> Result<Registration, HookError> {
+pub(super) async fn check(inner: &MysqlDatabase) -> Result<Registration, HookError> {
     // Once: it takes new connections, and this runs before each attach.
     if inner.passed.get().is_none() {
         pooler::check::<MySqlConnection>(&inner.name, &inner.pool.connect_options()).await?;
@@ -59,7 +59,7 @@ pub(super) async fn check(inner: &Inner) -> Result<Registration, HookError> {
 }
 
 /// The hook `why_unfit`.
-pub(super) async fn why_unfit(inner: &Inner) -> Result<Option<String>, HookError> {
+pub(super) async fn why_unfit(inner: &MysqlDatabase) -> Result<Option<String>, HookError> {
     let server = inner.server().await?;
     let checking = async {
         let mut control = inner.phase_two().one_more().await?;
@@ -70,9 +70,9 @@ pub(super) async fn why_unfit(inner: &Inner) -> Result<Option<String>, HookError
 }
 
 async fn probe(
-    inner: &Inner,
+    inner: &MysqlDatabase,
     session: &mut MySqlConnection,
-    server: &Server,
+    server: &MysqlServer,
 ) -> Result<Result<Option<String>, HookError>, sqlx::Error> {
     match apply_rules(inner, session, server.kind).await? {
         Err(refusal) => return Ok(Ok(Some(refusal))),
@@ -102,9 +102,9 @@ async fn probe(
 
 /// Returns the server's variables and the checks that were denied, or why the database cannot take part. Changes nothing.
 async fn apply_rules(
-    inner: &Inner,
+    inner: &MysqlDatabase,
     session: &mut MySqlConnection,
-    kind: Kind,
+    kind: ServerKind,
 ) -> Result<Result<(Variables, Vec<Denied>), String>, sqlx::Error> {
     let mut variables = variables(session).await?;
     if inner.settings().is_declared_durable {
@@ -123,7 +123,7 @@ async fn apply_rules(
 
 /// The pool's hooks can give its sessions other settings than the server's defaults. A pool of its own, since the service
 /// may be using all connections.
-async fn check_pool(inner: &Inner) -> Result<(), HookError> {
+async fn check_pool(inner: &MysqlDatabase) -> Result<(), HookError> {
     let pool = inner
         .pool
         .options()
@@ -147,9 +147,9 @@ async fn check_pool(inner: &Inner) -> Result<(), HookError> {
 }
 
 async fn ask(
-    inner: &Inner,
+    inner: &MysqlDatabase,
     session: &mut MySqlConnection,
-    server: &Server,
+    server: &MysqlServer,
 ) -> Result<Result<Registration, HookError>, sqlx::Error> {
     let refuse = |why: String| Ok(Err(HookError::new(format!("resource {}: {why}", inner.name))));
     let (variables, denied) = match apply_rules(inner, session, server.kind).await? {
@@ -176,7 +176,7 @@ async fn ask(
             describe(&error)
         ));
     }
-    if server.kind == Kind::MariaDb && !may_lock_markers(session).await? {
+    if server.kind == ServerKind::MariaDb && !may_lock_markers(session).await? {
         return refuse(format!(
             "its user may not lock pactum_marker, which keeps half of a branch out of dumps: run {}",
             grant(session, "LOCK TABLES").await?.replace("*.*", &format!("{}.*", server.database))
@@ -184,7 +184,7 @@ async fn ask(
     }
     let anchor = anchor(session, server).await?;
     warn_of_tables(inner, session).await;
-    if server.kind == Kind::MariaDb && !one_phase(server.kind, &variables) && anchor.server == "1" {
+    if server.kind == ServerKind::MariaDb && !one_phase(server.kind, &variables) && anchor.server == "1" {
         tracing::warn!(
             resource = %inner.name,
             "the binary log is on and server_id is 1, the default: give each server its own, or a copy of this one could \
@@ -192,8 +192,8 @@ async fn ask(
         );
     }
     let kind = match server.kind {
-        Kind::MariaDb => "mariadb",
-        Kind::Mysql => "mysql",
+        ServerKind::MariaDb => "mariadb",
+        ServerKind::Mysql => "mysql",
     };
     let identity = |identity: &str| format!("{kind}:{identity}");
     let is_lent = inner.settings().is_lent;
@@ -221,11 +221,11 @@ async fn ask(
 
 /// What lent sessions need beyond the rest. Returns why they cannot take part, and warns of rights that only their locks need.
 async fn check_for_clients(
-    inner: &Inner,
+    inner: &MysqlDatabase,
     session: &mut MySqlConnection,
-    kind: Kind,
+    kind: ServerKind,
 ) -> Result<Option<String>, sqlx::Error> {
-    if kind == Kind::MariaDb && !detaches(session).await? {
+    if kind == ServerKind::MariaDb && !detaches(session).await? {
         return Ok(Some(String::from(
             "this MariaDB does not let go of a prepared branch under pseudo_slave_mode, which the gateway needs: use version \
              10.5.2 to 11.8, or the Rust SDK",
@@ -237,7 +237,7 @@ async fn check_for_clients(
         let grant = column(&row, 0)?.unwrap_or_default();
         global.extend(grant.split_once(" ON *.* ").map(|(rights, _)| rights));
     }
-    let kill = if kind == Kind::MariaDb { "CONNECTION ADMIN" } else { "CONNECTION_ADMIN" };
+    let kill = if kind == ServerKind::MariaDb { "CONNECTION ADMIN" } else { "CONNECTION_ADMIN" };
     let has = |right: &str| global.contains(right) || global.contains("ALL PRIVILEGES");
     if inner.passed.get().is_none() && !(has("PROCESS") && (has(kill) || has("SUPER"))) {
         let cure = grant(session, &format!("PROCESS, {kill}")).await?;
@@ -255,7 +255,7 @@ async fn detaches(session: &mut MySqlConnection) -> Result<bool, sqlx::Error> {
     let trial = Uuid::now_v7();
     let xid = |sql: Sql| sql.text("'pactum-probe ").splice(&trial).text("'");
     let sql = xid(xid(Sql::default().text("XA START ")).text("; XA END "));
-    let sql = xid(prepare_and_detach(sql.text("; "), Kind::MariaDb));
+    let sql = xid(prepare_and_detach(sql.text("; "), ServerKind::MariaDb));
     let sql = xid(sql.text("; SET @pactum_attached = @@in_transaction; XA ROLLBACK "));
     // The server has forgotten a detached branch without changes, and says so with an error.
     if let Err(error) = send(session, sql).await
@@ -268,8 +268,8 @@ async fn detaches(session: &mut MySqlConnection) -> Result<bool, sqlx::Error> {
 
 /// Whether a commit in one phase is durable. With the binary log of MariaDB, a crash can turn it back into a prepared branch,
 /// though it was acknowledged (12 of 1275 were, with `sync_binlog = 1`). Commits in two phases are not concerned.
-fn one_phase(kind: Kind, variables: &Variables) -> bool {
-    kind == Kind::Mysql || variables.get("log_bin").is_none_or(|log_bin| log_bin != "ON")
+fn one_phase(kind: ServerKind, variables: &Variables) -> bool {
+    kind == ServerKind::Mysql || variables.get("log_bin").is_none_or(|log_bin| log_bin != "ON")
 }
 
 fn logs_statements(variables: &Variables) -> bool {
@@ -310,12 +310,12 @@ async fn variables(session: &mut MySqlConnection) -> Result<Variables, sqlx::Err
 }
 
 /// Why a server with these variables would break a promise.
-fn judge(kind: Kind, variables: &Variables, must_be_durable: bool) -> Option<String> {
+fn judge(kind: ServerKind, variables: &Variables, must_be_durable: bool) -> Option<String> {
     let value = |name: &str| variables.get(name).map_or("", String::as_str);
     let is_on = |name: &str| !matches!(value(name), "" | "OFF" | "0");
     let version = version(value("version"));
     let flush = value("innodb_flush_log_at_trx_commit");
-    let (is_mariadb, is_mysql) = (kind == Kind::MariaDb, kind == Kind::Mysql);
+    let (is_mariadb, is_mysql) = (kind == ServerKind::MariaDb, kind == ServerKind::Mysql);
     let doublewrite = Protection::of(value("innodb_doublewrite"), is_on(durability::SETTING));
     let torn =
         format!("innodb_doublewrite is off, so a torn page could destroy a promised branch: {MYSQL_CURE}");
@@ -382,16 +382,16 @@ type Denied = (&'static str, &'static str);
 /// Looks for a replica that takes writes, and for filters of the binary log. Adds what this user may not see to `denied`.
 async fn replication(
     session: &mut MySqlConnection,
-    kind: Kind,
+    kind: ServerKind,
     variables: &Variables,
     denied: &mut Vec<Denied>,
 ) -> Result<Option<String>, sqlx::Error> {
     let (for_replica, for_log) = match kind {
-        Kind::MariaDb => ("SLAVE MONITOR", "BINLOG MONITOR"),
-        Kind::Mysql => ("REPLICATION CLIENT", "REPLICATION CLIENT"),
+        ServerKind::MariaDb => ("SLAVE MONITOR", "BINLOG MONITOR"),
+        ServerKind::Mysql => ("REPLICATION CLIENT", "REPLICATION CLIENT"),
     };
     // Without ALL, MariaDB leaves out connections that have a name.
-    let status = if kind == Kind::MariaDb { "SHOW ALL REPLICAS STATUS" } else { "SHOW REPLICA STATUS" };
+    let status = if kind == ServerKind::MariaDb { "SHOW ALL REPLICAS STATUS" } else { "SHOW REPLICA STATUS" };
     let replica = match send(session, Sql::default().text(status)).await {
         Ok(rows) => !rows.is_empty(),
         Err(error) if is_denied(&error) => {
@@ -440,10 +440,10 @@ async fn not_checked(session: &mut MySqlConnection, denied: &[Denied]) -> Result
 }
 
 /// The rights without which branches could not be found or ended.
-async fn rights(session: &mut MySqlConnection, kind: Kind) -> Result<Option<String>, sqlx::Error> {
+async fn rights(session: &mut MySqlConnection, kind: ServerKind) -> Result<Option<String>, sqlx::Error> {
     let (ask, right) = match kind {
-        Kind::MariaDb => ("SELECT 1 FROM information_schema.innodb_trx LIMIT 1", "PROCESS"),
-        Kind::Mysql => ("XA RECOVER", "XA_RECOVER_ADMIN"),
+        ServerKind::MariaDb => ("SELECT 1 FROM information_schema.innodb_trx LIMIT 1", "PROCESS"),
+        ServerKind::Mysql => ("XA RECOVER", "XA_RECOVER_ADMIN"),
     };
     match send(session, Sql::default().text(ask)).await {
         Ok(_) => Ok(None),
@@ -462,7 +462,7 @@ async fn grant(session: &mut MySqlConnection, rights: &str) -> Result<String, sq
     Ok(format!("GRANT {rights} ON *.* TO '{name}'@'{host}'"))
 }
 
-async fn warn_of_tables(inner: &Inner, session: &mut MySqlConnection) {
+async fn warn_of_tables(inner: &MysqlDatabase, session: &mut MySqlConnection) {
     let Ok(rows) = send(session, Sql::default().text(UNSAFE_TABLES)).await else { return };
     let names: Vec<String> = rows.iter().filter_map(|row| column(row, 0).ok().flatten()).collect();
     if !names.is_empty() {
@@ -478,8 +478,8 @@ async fn warn_of_tables(inner: &Inner, session: &mut MySqlConnection) {
 mod tests {
     use super::*;
 
-    fn good(kind: Kind) -> Variables {
-        let version = if kind == Kind::MariaDb { "10.11.19-MariaDB-log" } else { "8.0.30" };
+    fn good(kind: ServerKind) -> Variables {
+        let version = if kind == ServerKind::MariaDb { "10.11.19-MariaDB-log" } else { "8.0.30" };
         [
             ("version", version),
             ("innodb_flush_log_at_trx_commit", "1"),
@@ -495,7 +495,7 @@ mod tests {
     /// M3, M5, M7
     #[test]
     fn every_setting_under_which_a_promise_could_be_lost_is_refused() {
-        for kind in [Kind::MariaDb, Kind::Mysql] {
+        for kind in [ServerKind::MariaDb, ServerKind::Mysql] {
             assert_eq!(judge(kind, &good(kind), true), None);
             for (name, value, says) in [
                 ("innodb_flush_log_at_trx_commit", "2", "set it to 1"),
@@ -521,9 +521,9 @@ mod tests {
                 assert_eq!(is_excused, name == "innodb_doublewrite", "{name} = {value} on durable storage");
             }
         }
-        let mut variables = good(Kind::Mysql);
+        let mut variables = good(ServerKind::Mysql);
         variables.insert("xa_detach_on_prepare".to_owned(), "OFF".to_owned());
-        assert!(judge(Kind::Mysql, &variables, true).unwrap().contains("xa_detach_on_prepare"));
+        assert!(judge(ServerKind::Mysql, &variables, true).unwrap().contains("xa_detach_on_prepare"));
     }
 
     #[test]

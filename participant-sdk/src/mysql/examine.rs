@@ -14,19 +14,19 @@ use pactum_core::id::{Cluster, PreparedName};
 use pactum_proto::v1;
 use sqlx::MySqlConnection;
 
-use super::finish::see_fate;
-use super::marker::{self, Anchor, Key, evidence, is_locked};
-use super::server::{Kind, Server};
-use super::sessions::{Listed, OPEN, after_renewal, anchor, is_denied, list};
+use super::finish::read_outcome;
+use super::marker::{self, Anchor, MarkerKey, evidence, is_locked};
+use super::server::{MysqlServer, ServerKind};
+use super::sessions::{OPEN, RecoveredBranch, after_renewal, anchor, is_denied, list};
 use super::sql::{Sql, column, count, send};
-use super::state::Inner;
+use super::state::MysqlDatabase;
 use crate::participant::examine::{
     BLOCKED_SESSIONS_MAX, BlockedSession, BranchFinding, BranchPresence, BranchQuestion, OTHER_CLUSTERS_MAX,
     OtherCluster, PreparedFindings,
 };
 use crate::participant::health::reports::of_database;
 use crate::participant::resource::HookError;
-use crate::sql::ending::{Fate, Phase2 as _};
+use crate::sql::ending::{EvidenceOutcome, Phase2 as _};
 use crate::sql::limits::bounded;
 
 /// Who waits for whom: the connection that holds the lock, the one that waits, its user, for how many seconds.
@@ -35,13 +35,13 @@ const WAITS: &str = "SELECT holds.trx_mysql_thread_id, waits.trx_mysql_thread_id
 const WAITS_END: &str = "waits.trx_mysql_thread_id ORDER BY seconds DESC LIMIT 4096";
 
 /// The transactions that wait (`waits`) for others (`holds`), and one session of each pair. Its number must follow.
-pub(super) fn pairs(sql: Sql, kind: Kind) -> Sql {
+pub(super) fn pairs(sql: Sql, kind: ServerKind) -> Sql {
     sql.text(" FROM information_schema.innodb_trx AS waits JOIN (SELECT DISTINCT ")
         .text(match kind {
-            Kind::MariaDb => {
+            ServerKind::MariaDb => {
                 "requesting_trx_id AS waiting, blocking_trx_id AS holding FROM information_schema.innodb_lock_waits"
             }
-            Kind::Mysql => {
+            ServerKind::Mysql => {
                 "requesting_engine_transaction_id AS waiting, blocking_engine_transaction_id AS holding \
                  FROM performance_schema.data_lock_waits"
             }
@@ -55,7 +55,7 @@ pub(super) fn pairs(sql: Sql, kind: Kind) -> Sql {
 
 /// The hook `examine`.
 pub(super) async fn these(
-    inner: &Inner,
+    inner: &MysqlDatabase,
     questions: &[BranchQuestion],
 ) -> Result<Vec<BranchFinding>, HookError> {
     let server = inner.server().await?;
@@ -93,17 +93,17 @@ pub(super) async fn these(
 /// program that catches up would then stop waiting too soon.
 async fn is_visible(
     session: &mut MySqlConnection,
-    server: &Server,
+    server: &MysqlServer,
     name: &PreparedName,
 ) -> Result<bool, sqlx::Error> {
     let sql = Sql::default().text("SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SELECT 1 FROM ");
-    let sql = Key::from(name).condition(marker::table(sql, server).text(" WHERE "));
+    let sql = MarkerKey::from(name).condition(marker::table(sql, server).text(" WHERE "));
     Ok(!send(session, sql).await?.is_empty())
 }
 
 /// The hook `examine_all`: one cluster's prepared branches, and how many the other clusters have.
 pub(super) async fn all(
-    inner: &Inner,
+    inner: &MysqlDatabase,
     cluster: &Cluster,
     limit: usize,
 ) -> Result<PreparedFindings, HookError> {
@@ -119,7 +119,7 @@ pub(super) async fn all(
 
 /// A replica scans such a table for each changed row, and then waits for ever for the rows of a prepared branch. It is only a warning,
 /// because tools such as Liquibase have such a table, which no branch changes.
-async fn tables_without_keys(inner: &Inner) -> Result<Option<v1::Waiting>, HookError> {
+async fn tables_without_keys(inner: &MysqlDatabase) -> Result<Option<v1::Waiting>, HookError> {
     const REPLICAS: &str =
         "SELECT 1 FROM information_schema.processlist WHERE command LIKE 'Binlog Dump%' LIMIT 1";
     const TABLES: &str = "SELECT table_name FROM information_schema.tables WHERE table_schema = DATABASE() \
@@ -146,7 +146,7 @@ async fn tables_without_keys(inner: &Inner) -> Result<Option<v1::Waiting>, HookE
 }
 
 /// The prepared branches of all clusters, oldest first.
-pub(super) async fn every(inner: &Inner) -> Result<Vec<BranchFinding>, HookError> {
+pub(super) async fn every(inner: &MysqlDatabase) -> Result<Vec<BranchFinding>, HookError> {
     let server = inner.server().await?;
     let mut control = inner.monitoring().acquire_unless_down().await?;
     let look = async {
@@ -177,9 +177,9 @@ fn counted(branches: Vec<BranchFinding>) -> Vec<OtherCluster> {
 /// The prepared branches with their locks.
 async fn findings(
     session: &mut MySqlConnection,
-    server: &Server,
+    server: &MysqlServer,
     here: &Anchor,
-    prepared: Vec<(PreparedName, Listed)>,
+    prepared: Vec<(PreparedName, RecoveredBranch)>,
 ) -> Result<Vec<BranchFinding>, sqlx::Error> {
     if prepared.is_empty() {
         return Ok(Vec::new());
@@ -187,14 +187,14 @@ async fn findings(
     let locks = match locks(session, server.kind).await {
         Ok(locks) => Ok(locks),
         Err(error) if is_denied(&error) => Err(match server.kind {
-            Kind::MariaDb => "its locks cannot be seen: GRANT PROCESS ON *.* to its user",
-            Kind::Mysql => {
+            ServerKind::MariaDb => "its locks cannot be seen: GRANT PROCESS ON *.* to its user",
+            ServerKind::Mysql => {
                 "its locks cannot be seen: GRANT PROCESS ON *.*, and SELECT ON performance_schema.*, to its user"
             }
         }),
         Err(error) => return Err(error),
     };
-    let finding = |(name, listed): (PreparedName, Listed)| {
+    let finding = |(name, listed): (PreparedName, RecoveredBranch)| {
         let mut finding = BranchFinding::prepared(name, evidence(listed.execution, here));
         finding.prepared_for = Some(listed.prepared_for);
         let locks = match &locks {
@@ -202,7 +202,7 @@ async fn findings(
             Err(why) => return finding.with_note(why),
         };
         // Without a session, a branch is known by its locks only if there is no other.
-        let is_connected = server.kind == Kind::MariaDb
+        let is_connected = server.kind == ServerKind::MariaDb
             && locks
                 .rows
                 .iter()
@@ -227,13 +227,13 @@ async fn findings(
 }
 
 /// Locked rows and waiting sessions, each by the connection that holds the lock.
-struct Locks {
+struct MysqlLocks {
     /// As [`OPEN`] has them.
     rows: Vec<(u64, u64, u64)>,
     waits: Vec<(u64, BlockedSession)>,
 }
 
-async fn locks(session: &mut MySqlConnection, kind: Kind) -> Result<Locks, sqlx::Error> {
+async fn locks(session: &mut MySqlConnection, kind: ServerKind) -> Result<MysqlLocks, sqlx::Error> {
     let rows = send(session, after_renewal().text(OPEN)).await?;
     let rows = rows.iter().map(|row| Ok((count(row, 0)?, count(row, 1)?, count(row, 2)?)));
     let rows = rows.collect::<Result<_, sqlx::Error>>()?;
@@ -244,14 +244,14 @@ async fn locks(session: &mut MySqlConnection, kind: Kind) -> Result<Locks, sqlx:
         let user = column(row, 2)?.unwrap_or_default();
         Ok((count(row, 0)?, BlockedSession::new(pid, user, "", Duration::from_secs(seconds))))
     });
-    Ok(Locks { rows, waits: waits.collect::<Result<_, sqlx::Error>>()? })
+    Ok(MysqlLocks { rows, waits: waits.collect::<Result<_, sqlx::Error>>()? })
 }
 
 /// How a branch that is not prepared has ended.
 async fn gone(
-    inner: &Inner,
+    inner: &MysqlDatabase,
     session: &mut MySqlConnection,
-    server: &Server,
+    server: &MysqlServer,
     question: &BranchQuestion,
 ) -> Result<BranchFinding, sqlx::Error> {
     let found = |presence| BranchFinding::new(question.name.clone(), presence);
@@ -260,7 +260,7 @@ async fn gone(
     }
     let unknown = found(BranchPresence::Unknown);
     let locked = "its rows are locked: it is open, or another session is ending it";
-    let Some((execution, anchor)) = question.evidence.as_ref().and_then(Inner::read) else {
+    let Some((execution, anchor)) = question.evidence.as_ref().and_then(MysqlDatabase::read) else {
         return Ok(match marker::stands(session, server, &question.name).await {
             Err(error) if is_locked(&error) => unknown.with_note(locked),
             Err(error) => return Err(error),
@@ -271,12 +271,12 @@ async fn gone(
             Ok(None) => unknown.with_note("it is not prepared, and has no marker row"),
         });
     };
-    Ok(match see_fate(inner, session, server, &question.name, execution, &anchor).await? {
-        Fate::Committed => found(BranchPresence::Committed),
-        Fate::Aborted => found(BranchPresence::Aborted),
-        Fate::InProgress => unknown.with_note(locked),
-        Fate::Unprovable => unknown.with_note("markers of that age were deleted"),
-        Fate::Elsewhere => {
+    Ok(match read_outcome(inner, session, server, &question.name, execution, &anchor).await? {
+        EvidenceOutcome::Committed => found(BranchPresence::Committed),
+        EvidenceOutcome::Aborted => found(BranchPresence::Aborted),
+        EvidenceOutcome::InProgress => unknown.with_note(locked),
+        EvidenceOutcome::Unprovable => unknown.with_note("markers of that age were deleted"),
+        EvidenceOutcome::Elsewhere => {
             unknown.with_note(format!("it was prepared in another database or on another server ({anchor})"))
         }
     })

@@ -10,7 +10,7 @@
 //! 3. XA COMMIT                                      1397 ─▶ missing: the marker decides
 //! 4. Is the marker committed, and not locked?       no ─▶ alarm, never an acknowledgement
 //! ```
-//! The first two are not needed for a lent session of this process, which has let go of its branch (`lent.rs`). The last two are
+//! The first two are not needed for a proxied session of this process, which has let go of its branch (`proxy/mysql.rs`). The last two are
 //! one message.
 //!
 //! A branch without a session has no locks on its tables at MariaDB, so it could commit in the middle of a dump that has locked
@@ -26,19 +26,19 @@ use sqlx::MySqlConnection;
 use super::marker::{self, Anchor, Marker, is_locked};
 use super::names::Xid;
 use super::prepare::{HELD_TIME_MAX, verb_text};
-use super::server::{Kind, Server};
+use super::server::{MysqlServer, ServerKind};
 use super::sql::{Answers, NO_SUCH_XID, OUT_OF_RANGE, ROLLED_BACK, Sql, is_lost, is_on, number, send};
-use super::state::Inner;
+use super::state::MysqlDatabase;
 use super::{guards, sessions};
 use crate::participant::resource::HookError;
-use crate::sql::ending::{Ended, Failed, Fate, Phase2, Verb};
+use crate::sql::ending::{Ended, EvidenceOutcome, Failed, Phase2, Verb};
 use crate::sql::errors::describe;
 use crate::sql::limits::bounded;
 
 /// How many statements come before the order at MariaDB.
 const UP_TO_LOCK: usize = 2;
 
-impl Phase2 for Inner {
+impl Phase2 for MysqlDatabase {
     type Anchor = Anchor;
 
     const KIND: &'static str = "MySQL or MariaDB";
@@ -68,18 +68,24 @@ impl Phase2 for Inner {
         Ok(self.listed(name).await?.map(|listed| listed.execution))
     }
 
-    async fn fate(&self, name: &PreparedName, execution: u64, anchor: &Anchor) -> Result<Fate, HookError> {
+    async fn execution_outcome(
+        &self,
+        name: &PreparedName,
+        execution: u64,
+        anchor: &Anchor,
+    ) -> Result<EvidenceOutcome, HookError> {
         let server = self.server().await?;
         let mut control = self.control().await?;
         let looked = async {
-            let fate = see_fate(self, control.session(), &server, name, execution, anchor).await?;
-            if fate == Fate::Committed {
+            let execution_outcome =
+                read_outcome(self, control.session(), &server, name, execution, anchor).await?;
+            if execution_outcome == EvidenceOutcome::Committed {
                 send(control.session(), marker::make_durable(&server, name)).await?;
             }
-            Ok(fate)
+            Ok(execution_outcome)
         };
-        let fate = bounded(looked).await;
-        control.conclude(fate, "finding out how the branch ended").map_err(HookError::from)
+        let execution_outcome = bounded(looked).await;
+        control.conclude(execution_outcome, "finding out how the branch ended").map_err(HookError::from)
     }
 
     fn elsewhere(&self, name: &PreparedName, anchor: &Anchor) -> HookError {
@@ -102,22 +108,24 @@ impl Phase2 for Inner {
 }
 
 /// How an execution ended that is not prepared. A commit that is visible may not be durable yet.
-pub(super) async fn see_fate(
-    inner: &Inner,
+pub(super) async fn read_outcome(
+    inner: &MysqlDatabase,
     session: &mut MySqlConnection,
-    server: &Server,
+    server: &MysqlServer,
     name: &PreparedName,
     execution: u64,
     anchor: &Anchor,
-) -> Result<Fate, sqlx::Error> {
+) -> Result<EvidenceOutcome, sqlx::Error> {
     match marker::stands(session, server, name).await {
-        Ok(Some(marker)) if marker.committed && marker.execution == execution => return Ok(Fate::Committed),
+        Ok(Some(marker)) if marker.committed && marker.execution == execution => {
+            return Ok(EvidenceOutcome::Committed);
+        }
         Ok(_) => {}
         Err(error) if is_locked(&error) => {
             // Two executions cannot both have a marker. So if another one is prepared, this one was rolled back.
             let other = sessions::list(session, server, |listed| listed == name).await?;
             let is_other = other.first().is_some_and(|(_, listed)| listed.execution != execution);
-            return Ok(if is_other { Fate::Aborted } else { Fate::InProgress });
+            return Ok(if is_other { EvidenceOutcome::Aborted } else { EvidenceOutcome::InProgress });
         }
         Err(error) => return Err(error),
     }
@@ -126,26 +134,26 @@ pub(super) async fn see_fate(
     let rows = send(session, marker::floor_table(sql, server)).await?;
     let row = rows.last().ok_or(sqlx::Error::RowNotFound)?;
     Ok(if Anchor::read(row, 0)? != *anchor && !inner.replaces(anchor) {
-        Fate::Elsewhere
+        EvidenceOutcome::Elsewhere
     } else if is_on(row, 1)? {
-        Fate::Unprovable
+        EvidenceOutcome::Unprovable
     } else {
-        Fate::Aborted
+        EvidenceOutcome::Aborted
     })
 }
 
 /// Ends a branch whose session is not here.
-async fn end_from_elsewhere(inner: &Inner, name: &PreparedName, verb: Verb) -> Result<Ended, Failed> {
+async fn end_from_elsewhere(inner: &MysqlDatabase, name: &PreparedName, verb: Verb) -> Result<Ended, Failed> {
     let server = inner.server().await.map_err(Failed::Refused)?;
     match server.kind {
-        Kind::MariaDb => end_at_mariadb(inner, &server, name, verb).await,
-        Kind::Mysql => end_at_mysql(inner, &server, name, verb).await,
+        ServerKind::MariaDb => end_at_mariadb(inner, &server, name, verb).await,
+        ServerKind::Mysql => end_at_mysql(inner, &server, name, verb).await,
     }
 }
 
 async fn end_at_mysql(
-    inner: &Inner,
-    server: &Server,
+    inner: &MysqlDatabase,
+    server: &MysqlServer,
     name: &PreparedName,
     verb: Verb,
 ) -> Result<Ended, Failed> {
@@ -175,8 +183,8 @@ async fn end_at_mysql(
 }
 
 async fn end_at_mariadb(
-    inner: &Inner,
-    server: &Server,
+    inner: &MysqlDatabase,
+    server: &MysqlServer,
     name: &PreparedName,
     verb: Verb,
 ) -> Result<Ended, Failed> {

@@ -11,7 +11,7 @@ use sqlx::MySqlConnection;
 use tokio::sync::Mutex;
 
 use super::sql::{Sql, column, send};
-use super::state::Inner;
+use super::state::MysqlDatabase;
 use crate::sql::limits::prompt;
 use crate::sql::lock_waits::{Named, SessionName};
 
@@ -31,7 +31,7 @@ const HOLDERS_MAX: usize = 1000;
 pub(super) struct Telling(Arc<Mutex<()>>);
 
 /// Names these sessions to other processes for some time. Does not wait.
-pub(super) fn tell(inner: &Inner, holders: &HashMap<u64, Named>) {
+pub(super) fn tell(inner: &MysqlDatabase, holders: &HashMap<u64, Named>) {
     if holders.is_empty() {
         return;
     }

@@ -13,7 +13,7 @@ use sqlx::{Connection as _, MySqlConnection};
 
 use super::begin::LocalTransaction;
 use super::sql::{LOCKED, abort_reason};
-use super::state::{Finished, Inner};
+use super::state::{Finished, MysqlDatabase};
 use super::{checks, examine, lost_commits, marker, prepare, restart, waits};
 use crate::context::access::registry::Registry;
 use crate::participant::enlister::Enlister;
@@ -22,14 +22,14 @@ use crate::participant::resource::{
     BranchContext, HookError, Prepared, PreparedBranch, Registration, Resource,
 };
 use crate::sql::ages::Ages;
-use crate::sql::database::{Database, Local as _, Ready, give_up, nothing_open, ready};
+use crate::sql::database::{Local as _, Ready, SqlDatabase, give_up, nothing_open, ready};
 use crate::sql::errors::{BranchError, has_conflict};
 use crate::sql::limits::bounded;
 use crate::sql::options::BeginOptions;
 use crate::sql::register::{self, Register};
 use crate::sql::{ending, operation};
 
-impl Database for Inner {
+impl SqlDatabase for MysqlDatabase {
     type Connection = MySqlConnection;
     type Local = LocalTransaction;
     type Sqlx = sqlx::MySql;
@@ -110,7 +110,7 @@ impl Database for Inner {
     }
 }
 
-impl Resource for Inner {
+impl Resource for MysqlDatabase {
     fn name(&self) -> &ResourceName {
         &self.name
     }
@@ -178,7 +178,7 @@ impl Resource for Inner {
         if let Some(entry) = self.early.take(&branch.name) {
             let vote = entry.vote().await;
             self.restarts.take_unvoted(&branch.name);
-            return ending::abort_lent(self, branch, vote).await;
+            return ending::abort_proxied(self, branch, vote).await;
         }
         if give_up(self, &branch.name).await {
             return Ok(BranchOutcome::Aborted);
@@ -238,7 +238,7 @@ impl Resource for Inner {
     }
 }
 
-impl Inner {
+impl MysqlDatabase {
     /// Not generic, so that the hooks are compiled in this crate.
     #[inline(never)]
     pub(super) fn hooks(&self) -> &dyn crate::participant::erased::DynResource {

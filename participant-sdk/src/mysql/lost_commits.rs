@@ -9,24 +9,24 @@ use pactum_core::id::PreparedName;
 use pactum_core::outcome::HeuristicOutcome;
 use sqlx::MySqlConnection;
 
-use super::marker::{self, Anchor, Key};
-use super::server::Server;
+use super::marker::{self, Anchor, MarkerKey};
+use super::server::MysqlServer;
 use super::sessions::{MARKERS_MAX, anchor};
 use super::sql::{Sql, column, send};
-use super::state::Inner;
+use super::state::MysqlDatabase;
 use crate::participant::resource::HookError;
-use crate::sql::database::Database as _;
+use crate::sql::database::SqlDatabase as _;
 use crate::sql::limits::bounded;
 
 /// Call this in each scan. If it fails, the next one tries again.
-pub(super) async fn look(inner: &Inner) {
+pub(super) async fn look(inner: &MysqlDatabase) {
     if let Err(error) = find(inner).await {
         tracing::warn!(resource = %inner.name, %error, "it is not known yet whether the database has lost commits");
     }
     inner.losses.report(&inner.name, inner.enlister()).await;
 }
 
-async fn find(inner: &Inner) -> Result<(), HookError> {
+async fn find(inner: &MysqlDatabase) -> Result<(), HookError> {
     let compared_at = || inner.compared_at.lock();
     let (server, mut control) = (inner.server().await?, inner.control().await?);
     let now = bounded(anchor(control.session(), &server)).await;
@@ -49,7 +49,7 @@ async fn find(inner: &Inner) -> Result<(), HookError> {
 }
 
 /// Whether a branch that was prepared has no marker, although none of its age was deleted.
-pub(super) async fn lacks_marker(inner: &Inner, name: &PreparedName) -> Result<bool, HookError> {
+pub(super) async fn lacks_marker(inner: &MysqlDatabase, name: &PreparedName) -> Result<bool, HookError> {
     let (server, mut control) = (inner.server().await?, inner.control().await?);
     let missing = bounded(without_marker(control.session(), &server, vec![name.clone()])).await;
     Ok(!control.conclude(missing, "looking for a marker")?.is_empty())
@@ -57,14 +57,14 @@ pub(super) async fn lacks_marker(inner: &Inner, name: &PreparedName) -> Result<b
 
 async fn without_marker(
     session: &mut MySqlConnection,
-    server: &Server,
+    server: &MysqlServer,
     names: Vec<PreparedName>,
 ) -> Result<Vec<PreparedName>, sqlx::Error> {
-    let mut missing: BTreeMap<Key, PreparedName> =
-        names.into_iter().map(|name| (Key::from(&name), name)).collect();
+    let mut missing: BTreeMap<MarkerKey, PreparedName> =
+        names.into_iter().map(|name| (MarkerKey::from(&name), name)).collect();
     for keys in missing.keys().copied().collect::<Vec<_>>().chunks(MARKERS_MAX) {
         for row in send(session, marker::select_uncommitted(server, keys)).await? {
-            missing.remove(&Key::read(&row)?);
+            missing.remove(&MarkerKey::read(&row)?);
         }
     }
 

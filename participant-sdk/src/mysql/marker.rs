@@ -28,12 +28,12 @@ use uuid::Uuid;
 
 use super::begin::{let_go, restore, settings_kept};
 use super::guards;
-use super::server::{Kind, Server};
+use super::server::{MysqlServer, ServerKind};
 use super::sql::{
     self, DEADLOCK, EXISTS, LOCKED, OUT_OF_RANGE, Splice, Sql, abort_reason, column, count, is_lost, is_on,
     number, send,
 };
-use super::state::{Inner, Open};
+use super::state::{MysqlDatabase, Open};
 use crate::participant::enlister::Enlister;
 use crate::participant::resource::HookError;
 use crate::sql::database::Local as _;
@@ -85,29 +85,29 @@ pub(super) async fn install(pool: &MySqlPool) -> Result<(), HookError> {
     installed.await.map(drop).map_err(|error| unsettled(doing, &error))
 }
 
-pub(super) fn table(sql: Sql, server: &Server) -> Sql {
+pub(super) fn table(sql: Sql, server: &MysqlServer) -> Sql {
     sql.splice(&server.database).text(".pactum_marker")
 }
 
-pub(super) fn floor_table(sql: Sql, server: &Server) -> Sql {
+pub(super) fn floor_table(sql: Sql, server: &MysqlServer) -> Sql {
     table(sql, server).text("_floor")
 }
 
 /// The primary key of a marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Key {
+pub(super) struct MarkerKey {
     gid: Uuid,
     incarnation: Uuid,
     branch: BranchId,
 }
 
-impl From<&PreparedName> for Key {
+impl From<&PreparedName> for MarkerKey {
     fn from(name: &PreparedName) -> Self {
         Self { gid: *name.id.gid.as_uuid(), incarnation: *name.id.incarnation.as_uuid(), branch: name.branch }
     }
 }
 
-impl Key {
+impl MarkerKey {
     /// Selects [`Self::read`]'s columns.
     pub(super) const COLUMNS: &str = "HEX(gid), HEX(incarnation), LOWER(HEX(branch))";
 
@@ -146,37 +146,38 @@ impl Key {
     }
 }
 
-/// Selects the markers with these keys, also of branches that are still prepared. A row has [`Key::COLUMNS`], the execution, the owner,
+/// Selects the markers with these keys, also of branches that are still prepared. A row has [`MarkerKey::COLUMNS`], the execution, the owner,
 /// and the age in seconds.
-pub(super) fn select_uncommitted(server: &Server, keys: &[Key]) -> Sql {
+pub(super) fn select_uncommitted(server: &MysqlServer, keys: &[MarkerKey]) -> Sql {
     // Only this isolation level shows the rows of prepared branches without waiting.
-    let sql =
-        Sql::default().text("SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED; SELECT ").text(Key::COLUMNS);
+    let sql = Sql::default()
+        .text("SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED; SELECT ")
+        .text(MarkerKey::COLUMNS);
     let sql = sql.text(", execution, owner, TIMESTAMPDIFF(SECOND, written, UTC_TIMESTAMP()) FROM ");
     let sql = table(sql, server).text(" WHERE committed AND (false");
     keys.iter().fold(sql, |sql, key| key.condition(sql.text(" OR "))).text(")")
 }
 
 /// Inserts the marker of a branch that is about to be prepared or committed. Fails if there is one.
-pub(super) fn insert(sql: Sql, server: &Server, name: &PreparedName, execution: u64) -> Sql {
+pub(super) fn insert(sql: Sql, server: &MysqlServer, name: &PreparedName, execution: u64) -> Sql {
     insert_for(sql, server, name, execution, &"CONNECTION_ID()")
 }
 
 /// The same with the number of the session.
 pub(crate) fn insert_for(
     sql: Sql,
-    server: &Server,
+    server: &MysqlServer,
     name: &PreparedName,
     execution: u64,
     owner: &dyn Splice,
 ) -> Sql {
-    let sql = Key::from(name).values(table(sql.text("INSERT INTO "), server).text(" VALUES ("));
+    let sql = MarkerKey::from(name).values(table(sql.text("INSERT INTO "), server).text(" VALUES ("));
     sql.text(", 1, ").splice(&execution).text(", ").splice(owner).text(", UTC_TIMESTAMP())")
 }
 
 /// The two messages of a commit that reaches the disk, and leaves nothing. The server would not force one without a write.
-pub(super) fn trial_commit(server: &Server) -> [Sql; 2] {
-    let key = Key { gid: Uuid::now_v7(), incarnation: Uuid::nil(), branch: BranchId::new(1) };
+pub(super) fn trial_commit(server: &MysqlServer) -> [Sql; 2] {
+    let key = MarkerKey { gid: Uuid::now_v7(), incarnation: Uuid::nil(), branch: BranchId::new(1) };
     let insert = table(Sql::default().text("START TRANSACTION; INSERT INTO "), server).text(" VALUES (");
     let delete = table(Sql::default().text("DELETE FROM "), server).text(" WHERE ");
     [
@@ -187,7 +188,7 @@ pub(super) fn trial_commit(server: &Server) -> [Sql; 2] {
 
 /// Fails at or under the floor, with [`OUT_OF_RANGE`] in every SQL mode. Otherwise it keeps the floor from being raised
 /// until the transaction ends.
-fn above_floor(sql: Sql, server: &Server, gid: Gid) -> Sql {
+fn above_floor(sql: Sql, server: &MysqlServer, gid: Gid) -> Sql {
     let sql = sql.text("SELECT 18446744073709551615 + COALESCE((SELECT floor >= x'");
     let sql = sql.splice(&gid.as_uuid().simple()).text("' FROM ");
     floor_table(sql, server).text(" LOCK IN SHARE MODE), 1)")
@@ -195,9 +196,9 @@ fn above_floor(sql: Sql, server: &Server, gid: Gid) -> Sql {
 
 /// A write that takes the branch's row to the disk. InnoDB shows a row before it is there, and the log is written in order.
 /// It changes `owner`, which means nothing any more.
-pub(super) fn make_durable(server: &Server, name: &PreparedName) -> Sql {
+pub(super) fn make_durable(server: &MysqlServer, name: &PreparedName) -> Sql {
     let sql = table(Sql::default().text("UPDATE "), server).text(" SET owner = owner + 1 WHERE ");
-    Key::from(name).condition(sql)
+    MarkerKey::from(name).condition(sql)
 }
 
 /// The row of a branch that has ended.
@@ -209,9 +210,9 @@ pub(super) struct Marker {
 
 impl Marker {
     /// The statement of [`stands`].
-    pub(super) fn select(sql: Sql, server: &Server, name: &PreparedName) -> Sql {
+    pub(super) fn select(sql: Sql, server: &MysqlServer, name: &PreparedName) -> Sql {
         let sql = table(sql.text("SELECT committed, execution FROM "), server).text(" WHERE ");
-        Key::from(name).condition(sql).text(" LOCK IN SHARE MODE")
+        MarkerKey::from(name).condition(sql).text(" LOCK IN SHARE MODE")
     }
 
     pub(super) fn read(rows: &[MySqlRow]) -> Result<Option<Self>, sqlx::Error> {
@@ -225,7 +226,7 @@ impl Marker {
 /// [`LOCKED`] or [`DEADLOCK`] if the branch has not ended.
 pub(super) async fn stands(
     session: &mut MySqlConnection,
-    server: &Server,
+    server: &MysqlServer,
     name: &PreparedName,
 ) -> Result<Option<Marker>, sqlx::Error> {
     Marker::read(&send(session, Marker::select(Sql::default(), server, name)).await?)
@@ -236,15 +237,15 @@ pub(super) fn is_locked(error: &sqlx::Error) -> bool {
     matches!(number(error), Some(LOCKED | DEADLOCK))
 }
 
-impl Register for Inner {
+impl Register for MysqlDatabase {
     async fn commit_open(&self, name: &PreparedName, open: Open) -> Result<(), AbortReason> {
         let mut local = open.local;
         let server = Arc::clone(&local.server);
         let sql = settings_kept(guards::on_primary(Sql::default()).text("SELECT "), server.kind).text("; ");
         // See `checks.rs`: with its binary log, MariaDB can forget such a commit.
         let sql = match server.kind {
-            Kind::MariaDb => sql.text("SELECT 18446744073709551615 + @@log_bin; "),
-            Kind::Mysql => sql,
+            ServerKind::MariaDb => sql.text("SELECT 18446744073709551615 + @@log_bin; "),
+            ServerKind::Mysql => sql,
         };
         let sql = above_floor(sql, &server, name.id.gid).text("; ");
         let sql = insert(sql, &server, name, 0).text("; XA END ").splice(&local.xid);
@@ -317,13 +318,13 @@ impl Register for Inner {
 /// Inserts *aborted* unless there is a marker, then reads the marker.
 async fn ask(
     session: &mut MySqlConnection,
-    server: &Server,
+    server: &MysqlServer,
     name: &PreparedName,
 ) -> Result<RegisterAnswer, sqlx::Error> {
     let sql = above_floor(Sql::default().text("START TRANSACTION; "), server, name.id.gid).text("; ");
     // IGNORE leaves a marker as it is. It waits for one that is not committed yet.
     let sql = table(sql.text("INSERT IGNORE INTO "), server).text(" VALUES (");
-    let sql = Key::from(name).values(sql).text(", 0, 0, 0, UTC_TIMESTAMP()); COMMIT");
+    let sql = MarkerKey::from(name).values(sql).text(", 0, 0, 0, UTC_TIMESTAMP()); COMMIT");
     let forgotten = match sql::answers(session, sql).await {
         Ok(answers) if answers.changed > 0 => return Ok(register::aborted()),
         Ok(_) => false,
@@ -368,10 +369,10 @@ pub(crate) struct Anchor {
 }
 
 /// An expression for the text of the server's [`Anchor`].
-pub(crate) fn anchor(sql: Sql, server: &Server) -> Sql {
+pub(crate) fn anchor(sql: Sql, server: &MysqlServer) -> Sql {
     let sql = sql.text("(SELECT CONCAT(LOWER(HEX(identity)), '/', ").text(match server.kind {
-        Kind::MariaDb => "@@server_id",
-        Kind::Mysql => "@@server_uuid",
+        ServerKind::MariaDb => "@@server_id",
+        ServerKind::Mysql => "@@server_uuid",
     });
     floor_table(sql.text(") FROM "), server).text(")")
 }
@@ -409,7 +410,7 @@ impl fmt::Display for Anchor {
 
 /// Raises the floor to `gid`, then deletes the markers below it, oldest first. Returns the number of deleted
 /// rows.
-pub(super) async fn forget_up_to(inner: &Inner, gid: Gid) -> Result<u64, HookError> {
+pub(super) async fn forget_up_to(inner: &MysqlDatabase, gid: Gid) -> Result<u64, HookError> {
     let server = inner.server().await?;
     let mut control = inner.control().await?;
     let floor = gid.as_uuid().simple();
@@ -431,7 +432,7 @@ pub(super) async fn forget_up_to(inner: &Inner, gid: Gid) -> Result<u64, HookErr
 }
 
 /// Deletes the old markers until the participant stops. No branch should stay in doubt for as long as they are kept.
-pub(super) async fn forget_regularly(inner: Weak<Inner>, enlister: Enlister) {
+pub(super) async fn forget_regularly(inner: Weak<MysqlDatabase>, enlister: Enlister) {
     const KEPT: Duration = Duration::from_hours(7 * 24);
     while timeout(FORGET_EVERY.get(), enlister.stopped()).await.is_err()
         && let Some(inner) = inner.upgrade()
@@ -444,8 +445,8 @@ pub(super) async fn forget_regularly(inner: Weak<Inner>, enlister: Enlister) {
 
 /// Deletes the oldest markers below the floor, and returns how many. A DELETE by condition would wait for branches that
 /// are still prepared, so the committed rows are selected first.
-async fn delete_some(session: &mut MySqlConnection, server: &Server) -> Result<u64, sqlx::Error> {
-    let sql = table(Sql::default().text("SELECT ").text(Key::COLUMNS).text(" FROM "), server);
+async fn delete_some(session: &mut MySqlConnection, server: &MysqlServer) -> Result<u64, sqlx::Error> {
+    let sql = table(Sql::default().text("SELECT ").text(MarkerKey::COLUMNS).text(" FROM "), server);
     let sql = floor_table(sql.text(" WHERE gid <= (SELECT floor FROM "), server);
     let rows = send(session, sql.text(") ORDER BY gid LIMIT ").splice(&DELETE_BATCH)).await?;
     if rows.is_empty() {
@@ -455,7 +456,7 @@ async fn delete_some(session: &mut MySqlConnection, server: &Server) -> Result<u
     let mut sql = Sql::default().text("START TRANSACTION; ");
     for row in &rows {
         sql = table(sql.text("DELETE FROM "), server).text(" WHERE ");
-        sql = Key::read(row)?.condition(sql).text("; ");
+        sql = MarkerKey::read(row)?.condition(sql).text("; ");
     }
     Ok(sql::answers(session, sql.text("COMMIT")).await?.changed)
 }

@@ -14,7 +14,7 @@ use std::fmt;
 
 use pactum_core::id::{Cluster, PreparedName};
 
-use super::server::Server;
+use super::server::MysqlServer;
 use super::sql::{Splice, Sql};
 use crate::sql::lock_waits::SessionName;
 
@@ -26,7 +26,7 @@ pub(super) const FORMAT: i64 = 1;
 pub(crate) struct Xid(String);
 
 impl Xid {
-    pub(crate) fn new(name: &PreparedName, server: &Server) -> Self {
+    pub(crate) fn new(name: &PreparedName, server: &MysqlServer) -> Self {
         let (incarnation, gid) = (name.id.incarnation.as_uuid().simple(), name.id.gid.as_uuid().simple());
         let (prefix, tag) = (PreparedName::prefix_of(&name.cluster), &server.tag);
         Self(format!("'{incarnation}{gid}','{prefix}{}:{tag}',{FORMAT}", name.branch))
@@ -71,13 +71,13 @@ pub(crate) fn session_of(sql: Sql, name: &SessionName) -> Sql {
 mod tests {
     use std::time::Duration;
 
-    use super::super::server::{Kind, Tag};
+    use super::super::server::{ServerKind, Tag};
     use super::super::sql::Identifier;
     use super::*;
     use crate::testing::branch_context;
 
-    fn server(tag: &str) -> Server {
-        Server { kind: Kind::MariaDb, database: Identifier::new("bank"), tag: Tag(tag.to_owned()) }
+    fn server(tag: &str) -> MysqlServer {
+        MysqlServer { kind: ServerKind::MariaDb, database: Identifier::new("bank"), tag: Tag(tag.to_owned()) }
     }
 
     #[test]

@@ -4,9 +4,9 @@ use pactum_guards::pooler::{MYSQL_SESSION, shares_sessions};
 use sqlx::MySqlConnection;
 
 use super::sql::{Sql, column, send};
-use crate::sql::pooler::Served;
+use crate::sql::pooler::ServerSession;
 
-impl Served for MySqlConnection {
+impl ServerSession for MySqlConnection {
     const CURE: &'static str = "a proxy between here and the database, such as ProxySQL or MaxScale, must keep each \
          connection on a session of its own: connect to the server itself, or through a TCP proxy";
 

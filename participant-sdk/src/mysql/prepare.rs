@@ -23,9 +23,9 @@ use sqlx::pool::PoolConnection;
 use super::begin::{let_go, restore, settings_kept};
 use super::marker::{self, Anchor, evidence};
 use super::names::Xid;
-use super::server::Kind;
+use super::server::ServerKind;
 use super::sql::{Sql, abort_reason, is_lost, is_on, send};
-use super::state::{Inner, Open};
+use super::state::{MysqlDatabase, Open};
 use super::{guards, locks};
 use crate::participant::resource::{BranchContext, HookError, Prepared};
 use crate::sql::ages::Age;
@@ -46,18 +46,18 @@ const HOLD: &str = "; SET SESSION wait_timeout = 30, lock_wait_timeout = 25, max
 
 /// Branches that this process has prepared at MariaDB, with their sessions.
 #[derive(Debug, Default)]
-pub(super) struct HeldBranches(Arc<Mutex<All>>);
+pub(super) struct HeldBranches(Arc<Mutex<HeldBranchesState>>);
 
 #[derive(Debug, Default)]
-struct All {
-    held: BTreeMap<PreparedName, Held>,
+struct HeldBranchesState {
+    held: BTreeMap<PreparedName, HeldBranch>,
     /// Whether a task is closing sessions that have waited for too long.
     tidied: bool,
 }
 
 /// A prepared branch and its session. The branch stays prepared when this is dropped.
 #[derive(Debug)]
-pub(super) struct Held {
+pub(super) struct HeldBranch {
     connection: Doubtful<PoolConnection<MySql>>,
     since: Instant,
     xid: Xid,
@@ -68,7 +68,7 @@ pub(super) struct Held {
 }
 
 impl HeldBranches {
-    pub(super) fn take(&self, name: &PreparedName) -> Option<Held> {
+    pub(super) fn take(&self, name: &PreparedName) -> Option<HeldBranch> {
         self.lock().held.remove(name)
     }
 
@@ -77,7 +77,7 @@ impl HeldBranches {
         self.lock().held.get(name).map(|held| held.evidence.clone())
     }
 
-    fn keep(&self, name: &PreparedName, held: Held) {
+    fn keep(&self, name: &PreparedName, held: HeldBranch) {
         let mut all = self.lock();
         all.held.insert(name.clone(), held);
         if !std::mem::replace(&mut all.tidied, true) {
@@ -85,13 +85,13 @@ impl HeldBranches {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, All> {
+    fn lock(&self) -> MutexGuard<'_, HeldBranchesState> {
         self.0.lock()
     }
 }
 
 /// Closes sessions that have waited for too long, until none is left.
-async fn tidy(all: Weak<Mutex<All>>) {
+async fn tidy(all: Weak<Mutex<HeldBranchesState>>) {
     loop {
         tokio::time::sleep(HELD_TIME_MAX / 10).await;
         let Some(all) = all.upgrade() else { return };
@@ -104,7 +104,7 @@ async fn tidy(all: Weak<Mutex<All>>) {
     }
 }
 
-impl Held {
+impl HeldBranch {
     /// Ends the branch in its own session.
     ///
     /// # Errors
@@ -113,7 +113,7 @@ impl Held {
         // It fails if a pooler has reset the session. MariaDB would then answer OK and commit nothing.
         let sql = Sql::default().text("SELECT 18446744073709551615 + (@pactum_settings IS NULL); ");
         let sql = verb_text(guards::on_primary(sql), verb, &self.xid).text("; ");
-        bounded(send(self.connection.session(), restore(sql, Kind::MariaDb)))
+        bounded(send(self.connection.session(), restore(sql, ServerKind::MariaDb)))
             .await
             .map_err(guards::explain)?;
         cancelling.over().await;
@@ -142,7 +142,7 @@ pub(crate) fn new_execution() -> u64 {
 
 /// Prepares a branch whose work is finished.
 pub(super) async fn prepare(
-    inner: &Inner,
+    inner: &MysqlDatabase,
     branch: &BranchContext,
     open: Open,
 ) -> Result<Prepared, AbortReason> {
@@ -167,8 +167,8 @@ pub(super) async fn prepare(
     let sql = marker::insert(sql, &server, name, execution).text("; XA END ").splice(&local.xid);
     let sql = sql.text("; XA PREPARE ").splice(&local.xid);
     let sql = match server.kind {
-        Kind::MariaDb => sql.text(HOLD),
-        Kind::Mysql => restore(sql.text("; "), server.kind),
+        ServerKind::MariaDb => sql.text(HOLD),
+        ServerKind::Mysql => restore(sql.text("; "), server.kind),
     };
     let answer =
         bounded(send(local.connection(), sql)).await.map_err(guards::explain_prepare).and_then(|rows| {
@@ -179,9 +179,9 @@ pub(super) async fn prepare(
         Ok((reusable, anchor)) => {
             let (evidence, xid) =
                 (inner.write_counts.mark(evidence(execution, &anchor), counts), local.xid.clone());
-            if server.kind == Kind::MariaDb {
+            if server.kind == ServerKind::MariaDb {
                 let (connection, age) = local.into_held();
-                let held = Held {
+                let held = HeldBranch {
                     connection: Doubtful::new(connection),
                     since: Instant::now(),
                     xid,
@@ -222,7 +222,7 @@ pub(super) async fn prepare(
 /// Rolls back a branch whose PREPARE may have succeeded, or may still be under way. The marker shows when that is over: it
 /// is locked while the server works on the branch, or has it prepared. Once *aborted* stands in its place, a late PREPARE
 /// fails.
-pub(crate) async fn undo(inner: &Inner, branch: &BranchContext) -> Result<bool, HookError> {
+pub(crate) async fn undo(inner: &MysqlDatabase, branch: &BranchContext) -> Result<bool, HookError> {
     ending::abort(inner, branch, None).await?;
     Ok(matches!(inner.settle(&branch.name).await, RegisterAnswer::Aborted(_) | RegisterAnswer::Forgotten))
 }

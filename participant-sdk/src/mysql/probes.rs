@@ -11,8 +11,8 @@ use rand::seq::SliceRandom as _;
 use sqlx::MySqlConnection;
 use tokio::sync::Semaphore;
 
-use super::marker::{self, Key};
-use super::server::{Connections, Server};
+use super::marker::{self, MarkerKey};
+use super::server::{Connections, MysqlServer};
 use super::sessions::list;
 use super::sql::{Sql, column, count, send};
 use crate::sql::limits::bounded;
@@ -45,7 +45,7 @@ impl Identified {
     pub(super) async fn update(
         &self,
         session: &mut MySqlConnection,
-        server: &Server,
+        server: &MysqlServer,
         connections: &Connections,
     ) -> Result<HashMap<u64, Named>, sqlx::Error> {
         let mut found = Vec::new();
@@ -68,8 +68,10 @@ impl Identified {
             }
             let Ok(turn) = Arc::clone(&self.probes).try_acquire_owned() else { break };
             let sql = marker::table(Sql::default().text("SELECT '").splice(&named).text("' FROM "), server);
-            let (sql, connections) =
-                (Key::from(name).condition(sql.text(" WHERE ")).text(" FOR UPDATE"), connections.clone());
+            let (sql, connections) = (
+                MarkerKey::from(name).condition(sql.text(" WHERE ")).text(" FOR UPDATE"),
+                connections.clone(),
+            );
             tokio::spawn(async move {
                 let (_turn, Ok(mut control)) = (turn, connections.one_more().await) else { return };
                 // It usually ends with a lock timeout.

@@ -15,11 +15,11 @@ use parking_lot::Mutex;
 
 use super::sessions::list;
 use super::sql::{OUT_OF_RANGE, Sql, count, number, send};
-use super::state::Inner;
+use super::state::MysqlDatabase;
 use crate::participant::resource::HookError;
-use crate::sql::database::Database as _;
+use crate::sql::database::SqlDatabase as _;
 use crate::sql::limits::prompt;
-use crate::sql::waiting::Wait;
+use crate::sql::waiting::CatchUpWait;
 
 /// A number that tells the runs of a server apart. It counts up, and begins again at each start, with the second of that start
 /// in its bits 24 to 55.
@@ -70,7 +70,7 @@ pub(crate) fn is_unsettled(error: &sqlx::Error) -> bool {
 }
 
 /// Lets new branches begin in the server's present run.
-pub(crate) async fn settle(inner: &Inner) -> Result<(), HookError> {
+pub(crate) async fn settle(inner: &MysqlDatabase) -> Result<(), HookError> {
     let _alone = inner.restarts.settling.lock().await;
     let (settled, (run, uptime)) = (inner.restarts.settled.load(Ordering::Relaxed), ask(inner).await?);
     if is_same_run(settled, run) {
@@ -89,7 +89,7 @@ pub(crate) async fn settle(inner: &Inner) -> Result<(), HookError> {
         if !older.is_empty() {
             enlister.report_lost_locks(&inner.name, &older).await;
             // A branch that is still left after this waits for an operator, and must not stop all work.
-            Wait { coordinators: &enlister, database: inner, used: None }.run().await.ok();
+            CatchUpWait { coordinators: &enlister, database: inner, used: None }.run().await.ok();
         }
     }
     inner.restarts.settled.store(run, Ordering::Relaxed);
@@ -97,7 +97,7 @@ pub(crate) async fn settle(inner: &Inner) -> Result<(), HookError> {
 }
 
 /// Fails if the server has restarted since the PREPARE of a branch that is about to vote.
-pub(super) async fn check_before_vote(inner: &Inner, name: &PreparedName) -> Result<(), AbortReason> {
+pub(super) async fn check_before_vote(inner: &MysqlDatabase, name: &PreparedName) -> Result<(), AbortReason> {
     let Some((_, then)) =
         inner.restarts.take_unvoted(name).filter(|(at, _)| at.elapsed() >= RESTART_TIME_MIN)
     else {
@@ -111,7 +111,7 @@ pub(super) async fn check_before_vote(inner: &Inner, name: &PreparedName) -> Res
 }
 
 /// Returns the server's [`RUN`], and how long ago it has started.
-async fn ask(inner: &Inner) -> Result<(u64, Duration), HookError> {
+async fn ask(inner: &MysqlDatabase) -> Result<(u64, Duration), HookError> {
     let once = || async {
         let mut control = inner.control().await?;
         let sql = Sql::default().text("SELECT ").text(RUN).text(", UNIX_TIMESTAMP()");

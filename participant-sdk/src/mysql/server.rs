@@ -13,19 +13,19 @@ use crate::participant::resource::HookError;
 use crate::sql::connections;
 use crate::sql::errors::describe;
 
-pub(super) type Connections = connections::Connections<Purpose>;
-pub(super) type Control = connections::Control<Purpose>;
+pub(super) type Connections = connections::Connections<MysqlSetup>;
+pub(super) type Control = connections::Control<MysqlSetup>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum ServerKind {
     MariaDb,
     Mysql,
 }
 
 /// What statements need to know of the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Server {
-    pub(crate) kind: Kind,
+pub(crate) struct MysqlServer {
+    pub(crate) kind: ServerKind,
     /// The database of the pool's connections.
     pub(super) database: Identifier,
     /// Marks the names of its branches. See `names.rs`.
@@ -46,7 +46,7 @@ impl Splice for Tag {}
 
 /// What connections are for.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Purpose {
+pub(super) enum MysqlSetup {
     /// Ending branches. A lock wait means that a branch has not ended, so it is short.
     PhaseTwo,
     /// Answering operators.
@@ -54,10 +54,10 @@ pub(super) enum Purpose {
 }
 
 /// The session's number, and its server.
-pub(super) struct Known {
+pub(super) struct MysqlSessionFacts {
     pub(super) id: u64,
     read_only: bool,
-    pub(super) server: Option<Arc<Server>>,
+    pub(super) server: Option<Arc<MysqlServer>>,
 }
 
 /// With autocommit, so that each statement is a transaction that sees all that was committed before. The server's defaults
@@ -70,25 +70,25 @@ const WHO: &str = "SELECT CONNECTION_ID(), @@GLOBAL.read_only, VERSION(), \
      IF(@@lower_case_table_names = 0, DATABASE(), LOWER(DATABASE())), \
      LEFT(SHA2(IF(@@lower_case_table_names = 0, DATABASE(), LOWER(DATABASE())), 256), 12)";
 
-impl connections::Purpose for Purpose {
+impl connections::SessionSetup for MysqlSetup {
     type Database = MySql;
-    type Known = Known;
+    type Known = MysqlSessionFacts;
 
-    async fn set_up(&self, connection: &mut MySqlConnection) -> Result<Known, sqlx::Error> {
+    async fn set_up(&self, connection: &mut MySqlConnection) -> Result<MysqlSessionFacts, sqlx::Error> {
         let rows = send(connection, Sql::default().text(SET_UP).text(WHO)).await?;
         let row = rows.last().ok_or(sqlx::Error::RowNotFound)?;
         let server = server(row)?.map(Arc::new);
         if matches!(self, Self::Monitoring) {
             let limit = match server.as_ref().map(|server| server.kind) {
-                Some(Kind::MariaDb) | None => "SET SESSION max_statement_time = 2",
-                Some(Kind::Mysql) => "SET SESSION max_execution_time = 2000",
+                Some(ServerKind::MariaDb) | None => "SET SESSION max_statement_time = 2",
+                Some(ServerKind::Mysql) => "SET SESSION max_execution_time = 2000",
             };
             send(connection, Sql::default().text(limit)).await?;
         }
-        Ok(Known { id: count(row, 0)?, read_only: is_on(row, 1)?, server })
+        Ok(MysqlSessionFacts { id: count(row, 0)?, read_only: is_on(row, 1)?, server })
     }
 
-    fn refuse(&self, known: &Known) -> Option<HookError> {
+    fn refuse(&self, known: &MysqlSessionFacts) -> Option<HookError> {
         if known.read_only {
             let replica =
                 "no connection to the primary: this server is read-only (read_only), probably a replica";
@@ -99,7 +99,7 @@ impl connections::Purpose for Purpose {
         })
     }
 
-    async fn test(&self, connection: &mut MySqlConnection, known: &Known) -> Result<(), String> {
+    async fn test(&self, connection: &mut MySqlConnection, known: &MysqlSessionFacts) -> Result<(), String> {
         let asked = send(connection, Sql::default().text(WHO)).await;
         let who = asked.and_then(|rows| {
             let row = rows.last().ok_or(sqlx::Error::RowNotFound)?;
@@ -131,12 +131,12 @@ impl connections::Purpose for Purpose {
 }
 
 /// Reads the answer to [`WHO`]. `None` without a database.
-fn server(row: &MySqlRow) -> Result<Option<Server>, sqlx::Error> {
+fn server(row: &MySqlRow) -> Result<Option<MysqlServer>, sqlx::Error> {
     let (Some(version), Some(database), Some(tag)) = (column(row, 2)?, column(row, 3)?, column(row, 4)?)
     else {
         return Ok(None);
     };
     let is_mariadb = version.contains("MariaDB");
-    let kind = if is_mariadb { Kind::MariaDb } else { Kind::Mysql };
-    Ok(Some(Server { kind, database: Identifier::new(&database), tag: Tag(tag) }))
+    let kind = if is_mariadb { ServerKind::MariaDb } else { ServerKind::Mysql };
+    Ok(Some(MysqlServer { kind, database: Identifier::new(&database), tag: Tag(tag) }))
 }

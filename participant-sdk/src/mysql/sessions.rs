@@ -7,19 +7,19 @@ use pactum_core::id::{Cluster, PreparedName};
 use parking_lot::Mutex;
 use sqlx::MySqlConnection;
 
-use super::marker::{self, Anchor, Key, evidence};
+use super::marker::{self, Anchor, MarkerKey, evidence};
 use super::names;
-use super::server::{Kind, Server};
+use super::server::{MysqlServer, ServerKind};
 use super::sql::{DENIED, NO_SUCH_TABLE, ServerError, Sql, XA_FAILED, column, count, number, send};
-use super::state::Inner;
+use super::state::MysqlDatabase;
 use crate::participant::resource::{HookError, PreparedBranch};
 use crate::sql::limits::{bounded, prompt};
 use crate::sql::lookup;
 
 /// Questions for a prepared branch.
-pub(super) type Listings = lookup::LookUps<PreparedName, Option<Listed>>;
+pub(super) type Listings = lookup::LookUps<PreparedName, Option<RecoveredBranch>>;
 /// Questions whether a session still holds its branch.
-pub(super) type Owners = lookup::LookUps<Listed, bool>;
+pub(super) type Owners = lookup::LookUps<RecoveredBranch, bool>;
 
 /// How many markers one query reads.
 pub(super) const MARKERS_MAX: usize = 500;
@@ -45,14 +45,14 @@ const READINGS_MAX: u32 = 20;
 
 /// A prepared branch, as the server lists it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Listed {
+pub(crate) struct RecoveredBranch {
     pub(super) execution: u64,
     /// The connection that prepared it. Numbers begin again when the server restarts.
     pub(super) owner: u64,
     pub(super) prepared_for: Duration,
 }
 
-impl Listed {
+impl RecoveredBranch {
     /// Whether the owner's transaction of this age can be the branch. A younger one is the next work of a lent session, or that of
     /// a connection with the same number after the server's restart.
     pub(super) fn has_age(&self, seconds: u64) -> bool {
@@ -65,8 +65,8 @@ impl Listed {
 pub(crate) struct Detached(Mutex<BTreeSet<PreparedName>>);
 
 impl Detached {
-    pub(crate) fn add(&self, name: &PreparedName, kind: Kind) {
-        if kind == Kind::MariaDb {
+    pub(crate) fn add(&self, name: &PreparedName, kind: ServerKind) {
+        if kind == ServerKind::MariaDb {
             self.0.lock().insert(name.clone());
         }
     }
@@ -77,13 +77,13 @@ impl Detached {
     }
 }
 
-impl Inner {
+impl MysqlDatabase {
     /// The branch, if it is prepared.
-    pub(crate) async fn listed(&self, name: &PreparedName) -> Result<Option<Listed>, HookError> {
+    pub(crate) async fn listed(&self, name: &PreparedName) -> Result<Option<RecoveredBranch>, HookError> {
         self.listings.ask(name, |names| self.look_for(names)).await
     }
 
-    async fn look_for(&self, names: Vec<PreparedName>) -> Result<Vec<Option<Listed>>, HookError> {
+    async fn look_for(&self, names: Vec<PreparedName>) -> Result<Vec<Option<RecoveredBranch>>, HookError> {
         let asked: BTreeSet<&PreparedName> = names.iter().collect();
         let server = self.server().await?;
         let mut control = self.control().await?;
@@ -100,7 +100,7 @@ impl Inner {
         let scan = async {
             let found = list(control.session(), &server, |name| name.cluster == *cluster).await?;
             let anchor = anchor(control.session(), &server).await?;
-            let branch = |(name, listed): (_, Listed)| PreparedBranch {
+            let branch = |(name, listed): (_, RecoveredBranch)| PreparedBranch {
                 name,
                 evidence: evidence(listed.execution, &anchor),
             };
@@ -111,12 +111,12 @@ impl Inner {
     }
 
     /// Whether InnoDB still counts a branch as the work of the connection that prepared it.
-    pub(super) async fn is_attached(&self, branch: &Listed) -> Result<bool, HookError> {
+    pub(super) async fn is_attached(&self, branch: &RecoveredBranch) -> Result<bool, HookError> {
         self.owners.ask(branch, |branches| self.look_at(branches)).await
     }
 
     /// Reads the list on a new connection. It is new if that connection's own transaction is in it.
-    async fn look_at(&self, branches: Vec<Listed>) -> Result<Vec<bool>, HookError> {
+    async fn look_at(&self, branches: Vec<RecoveredBranch>) -> Result<Vec<bool>, HookError> {
         let mut control = self.phase_two().one_more().await?;
         let own = control.known().id;
         // Before the first reading, so that whatever renews the list from now on adds it.
@@ -130,8 +130,9 @@ impl Inner {
             });
             let open = control.conclude(read, "reading innodb_trx")?;
             if open.contains_key(&own) {
-                let is_open =
-                    |branch: &Listed| open.get(&branch.owner).is_some_and(|age| branch.has_age(*age));
+                let is_open = |branch: &RecoveredBranch| {
+                    open.get(&branch.owner).is_some_and(|age| branch.has_age(*age))
+                };
                 return Ok(branches.iter().map(is_open).collect());
             }
             // Some more, since another process may read it at the same pace.
@@ -149,7 +150,10 @@ pub(super) fn after_renewal() -> Sql {
 }
 
 /// Reads which database a session leads to.
-pub(super) async fn anchor(session: &mut MySqlConnection, server: &Server) -> Result<Anchor, sqlx::Error> {
+pub(super) async fn anchor(
+    session: &mut MySqlConnection,
+    server: &MysqlServer,
+) -> Result<Anchor, sqlx::Error> {
     let rows = send(session, marker::anchor(Sql::default().text("SELECT "), server)).await;
     match rows {
         Err(error) if number(&error) == Some(NO_SUCH_TABLE) => Anchor::required(None),
@@ -160,7 +164,7 @@ pub(super) async fn anchor(session: &mut MySqlConnection, server: &Server) -> Re
 /// The names of the prepared branches of this database.
 pub(super) async fn prepared(
     session: &mut MySqlConnection,
-    server: &Server,
+    server: &MysqlServer,
 ) -> Result<Vec<PreparedName>, sqlx::Error> {
     let mut found = Vec::new();
     for row in &send(session, Sql::default().text("XA RECOVER")).await.map_err(name_missing_right)? {
@@ -181,22 +185,22 @@ fn name_missing_right(error: sqlx::Error) -> sqlx::Error {
 /// The prepared branches of this database that are `wanted`, in the order of their keys.
 pub(super) async fn list(
     session: &mut MySqlConnection,
-    server: &Server,
+    server: &MysqlServer,
     wanted: impl Fn(&PreparedName) -> bool,
-) -> Result<Vec<(PreparedName, Listed)>, sqlx::Error> {
+) -> Result<Vec<(PreparedName, RecoveredBranch)>, sqlx::Error> {
     let names = prepared(session, server).await?.into_iter().filter(wanted);
-    let mut names: BTreeMap<_, _> = names.map(|name| (Key::from(&name), name)).collect();
-    let keys: Vec<Key> = names.keys().copied().collect();
+    let mut names: BTreeMap<_, _> = names.map(|name| (MarkerKey::from(&name), name)).collect();
+    let keys: Vec<MarkerKey> = names.keys().copied().collect();
     let mut found = Vec::with_capacity(names.len());
     for keys in keys.chunks(MARKERS_MAX) {
         for row in send(session, marker::select_uncommitted(server, keys)).await? {
             // A branch without a row has ended in the meantime.
-            if let Some(name) = names.remove(&Key::read(&row)?) {
+            if let Some(name) = names.remove(&MarkerKey::read(&row)?) {
                 let seconds = column(&row, 5)?.and_then(|text| text.parse().ok()).unwrap_or(0);
                 let prepared_for = Duration::from_secs(seconds);
                 found.push((
                     name,
-                    Listed { execution: count(&row, 3)?, owner: count(&row, 4)?, prepared_for },
+                    RecoveredBranch { execution: count(&row, 3)?, owner: count(&row, 4)?, prepared_for },
                 ));
             }
         }

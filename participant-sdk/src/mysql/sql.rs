@@ -9,7 +9,7 @@ use sqlx::error::{DatabaseError, ErrorKind};
 use sqlx::mysql::{MySqlDatabaseError, MySqlRow};
 use sqlx::{Either, MySqlConnection, Row as _};
 
-use super::server::Kind;
+use super::server::ServerKind;
 use crate::sql::errors::{describe, is_refused_login};
 pub(crate) use crate::sql::text::{Splice, Sql};
 
@@ -102,8 +102,8 @@ pub(crate) fn number(error: &sqlx::Error) -> Option<u16> {
 }
 
 fn number_of(error: &(dyn DatabaseError + 'static)) -> Option<u16> {
-    let of_lent_session = || Some(error.try_downcast_ref::<ServerError>()?.number);
-    error.try_downcast_ref().map(MySqlDatabaseError::number).or_else(of_lent_session)
+    let of_proxied_session = || Some(error.try_downcast_ref::<ServerError>()?.number);
+    error.try_downcast_ref().map(MySqlDatabaseError::number).or_else(of_proxied_session)
 }
 
 /// The message of such an error, without its code.
@@ -148,11 +148,11 @@ pub fn is_down(error: &sqlx::Error) -> bool {
     !is_refused_login(error)
 }
 
-/// The beginning of an `XA PREPARE` after which the session has no branch (`lent.rs`).
-pub(crate) fn prepare_and_detach(sql: Sql, kind: Kind) -> Sql {
+/// The beginning of an `XA PREPARE` after which the session has no branch (`proxy/mysql.rs`).
+pub(crate) fn prepare_and_detach(sql: Sql, kind: ServerKind) -> Sql {
     sql.text(match kind {
-        Kind::MariaDb => "SET STATEMENT pseudo_slave_mode = 1 FOR XA PREPARE ",
-        Kind::Mysql => "XA PREPARE ",
+        ServerKind::MariaDb => "SET STATEMENT pseudo_slave_mode = 1 FOR XA PREPARE ",
+        ServerKind::Mysql => "XA PREPARE ",
     })
 }
 

@@ -12,7 +12,7 @@ use super::holders::Telling;
 use super::marker::Anchor;
 use super::prepare::HeldBranches;
 use super::probes::Identified;
-use super::server::{Connections, Control, Purpose, Server};
+use super::server::{Connections, Control, MysqlServer, MysqlSetup};
 use super::sessions;
 use crate::context::access::registry::Registry;
 use crate::participant::enlister::Enlister;
@@ -21,22 +21,22 @@ use crate::participant::throwaway::Throwaway;
 use crate::sql::ages::Ages;
 use crate::sql::backlog::Backlog;
 use crate::sql::connections::{MONITORING_CONNECTIONS_MAX, Pings, connections_for};
-use crate::sql::early_votes::Early;
+use crate::sql::early_votes::EarlyVotes;
 use crate::sql::lock_waits::Cancelling;
 use crate::sql::lookup::LookUps;
 use crate::sql::{database, operation};
 
-pub(super) type Open = database::Open<Inner>;
-pub(super) type Finished = database::Finished<Inner>;
+pub(super) type Open = database::Open<MysqlDatabase>;
+pub(super) type Finished = database::Finished<MysqlDatabase>;
 
 /// State that all clones share.
-pub(crate) struct Inner {
+pub(crate) struct MysqlDatabase {
     pub(super) this: Weak<Self>,
     pub(crate) name: ResourceName,
     /// The service's pool.
     pub(crate) pool: MySqlPool,
     /// Known once a connection was made.
-    pub(super) server: OnceLock<Arc<Server>>,
+    pub(super) server: OnceLock<Arc<MysqlServer>>,
     /// Connections that end branches of other sessions, and check on them. Made at first use.
     pub(super) phase_two: OnceLock<Connections>,
     /// Connections that answer operators and programs that catch up. Made at the first question.
@@ -55,7 +55,7 @@ pub(crate) struct Inner {
     /// Branches that this process has prepared.
     pub(super) held: HeldBranches,
     /// The branches of lent sessions that no hook has taken.
-    pub(crate) early: Early,
+    pub(crate) early: EarlyVotes,
     pub(crate) detached: sessions::Detached,
     pub(crate) restarts: super::restart::Restarts,
     pub(super) identified: Identified,
@@ -72,11 +72,11 @@ pub(crate) struct Inner {
     /// Set by the first check that found no fault.
     pub(super) passed: OnceLock<()>,
     pub(crate) throwaway: Throwaway,
-    pub(super) settings: Mutex<Settings>,
+    pub(super) settings: Mutex<MysqlSettings>,
 }
 
 #[derive(Default)]
-pub(crate) struct Settings {
+pub(crate) struct MysqlSettings {
     pub(super) operations: BTreeMap<String, operation::Handler<MySqlConnection>>,
     pub(crate) replaced: Vec<Anchor>,
     pub(super) is_declared_durable: bool,
@@ -85,17 +85,17 @@ pub(crate) struct Settings {
     pub(super) enlister: Option<Enlister>,
 }
 
-impl Inner {
+impl MysqlDatabase {
     /// Call this only inside a tokio runtime, as in a hook.
     pub(super) fn phase_two(&self) -> &Connections {
         self.phase_two
-            .get_or_init(|| Connections::like(&self.pool, connections_for(&self.pool), Purpose::PhaseTwo))
+            .get_or_init(|| Connections::like(&self.pool, connections_for(&self.pool), MysqlSetup::PhaseTwo))
     }
 
     /// Call this only inside a tokio runtime, as in a hook.
     pub(super) fn monitoring(&self) -> &Connections {
         self.monitoring
-            .get_or_init(|| Connections::like(&self.pool, MONITORING_CONNECTIONS_MAX, Purpose::Monitoring))
+            .get_or_init(|| Connections::like(&self.pool, MONITORING_CONNECTIONS_MAX, MysqlSetup::Monitoring))
     }
 
     /// Takes a connection that ends branches.
@@ -104,7 +104,7 @@ impl Inner {
     }
 
     /// What statements need to know of the server.
-    pub(crate) async fn server(&self) -> Result<Arc<Server>, HookError> {
+    pub(crate) async fn server(&self) -> Result<Arc<MysqlServer>, HookError> {
         if let Some(server) = self.server.get() {
             return Ok(Arc::clone(server));
         }
@@ -116,7 +116,7 @@ impl Inner {
         Ok(Arc::clone(self.server.get_or_init(|| server)))
     }
 
-    pub(crate) fn settings(&self) -> parking_lot::MutexGuard<'_, Settings> {
+    pub(crate) fn settings(&self) -> parking_lot::MutexGuard<'_, MysqlSettings> {
         self.settings.lock()
     }
 

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use pactum_core::id::ResourceName;
 use sqlx::{MySql, MySqlConnection, Transaction};
 
-use super::server::Server;
+use super::server::MysqlServer;
 use super::sql::{Sql, is_on, send};
 use super::{MysqlResource, sessions};
 use crate::error::BoxError;
@@ -23,7 +23,7 @@ const TAKE: &str = "ROLLBACK AND NO CHAIN NO RELEASE; SET TRANSACTION ISOLATION 
 /// A read-only transaction of a [snapshot](crate::snapshot). It derefs to a connection, and ends when it is dropped.
 pub struct MysqlView {
     resource: ResourceName,
-    server: Arc<Server>,
+    server: Arc<MysqlServer>,
     transaction: Transaction<'static, MySql>,
 }
 

@@ -16,18 +16,18 @@ use sqlx::MySqlConnection;
 use sqlx::mysql::MySqlRow;
 use tokio::time::sleep;
 
-use super::marker::{self, Key};
+use super::marker::{self, MarkerKey};
 use super::names::session_of;
-use super::server::{Kind, Server};
+use super::server::{MysqlServer, ServerKind};
 use super::sessions::{MARKERS_MAX, RENEWED_AFTER, after_renewal, is_denied, list};
 use super::sql::{Sql, column, count, send};
-use super::state::Inner;
+use super::state::MysqlDatabase;
 use super::{examine, holders};
 use crate::participant::resource::HookError;
 use crate::sql::full_pool::report;
 use crate::sql::limits::prompt;
 use crate::sql::lock_waits::{Edge, Named, SessionName, by_branch};
-use crate::sql::pool::Source as _;
+use crate::sql::pool::PoolSource as _;
 
 /// How many branches of this process one query looks for, oldest first.
 const OWN_MAX: usize = 1000;
@@ -42,7 +42,7 @@ const OTHERS: &str = "SELECT threads.processlist_id, locks.object_name FROM perf
      WHERE locks.object_type = 'USER LEVEL LOCK' AND locks.lock_status = 'GRANTED' AND locks.object_name LIKE 'pactum %'";
 
 /// The hook `lock_waits`.
-pub(super) async fn lock_waits(inner: &Inner) -> Result<Vec<LockWait>, HookError> {
+pub(super) async fn lock_waits(inner: &MysqlDatabase) -> Result<Vec<LockWait>, HookError> {
     let Some(look) = inner.ages.look(inner.pool.status().max) else { return Ok(Vec::new()) };
     let own = &look.open[..look.open.len().min(OWN_MAX)];
     let server = inner.server().await?;
@@ -61,12 +61,12 @@ pub(super) async fn lock_waits(inner: &Inner) -> Result<Vec<LockWait>, HookError
 }
 
 /// The hook `stop_waiting`.
-pub(crate) async fn stop_waiting(inner: &Inner, name: &PreparedName) {
+pub(crate) async fn stop_waiting(inner: &MysqlDatabase, name: &PreparedName) {
     inner.ages.abort(name);
     cancel(inner, &SessionName::new(name)).await;
 }
 
-async fn cancel(inner: &Inner, name: &SessionName) {
+async fn cancel(inner: &MysqlDatabase, name: &SessionName) {
     let Ok(mut control) = inner.monitoring().acquire().await else { return };
     let _cancelling = inner.cancelling.begin().await;
     let session = control.session();
@@ -89,7 +89,7 @@ async fn cancel(inner: &Inner, name: &SessionName) {
 }
 
 /// A transaction that waits for another one.
-struct Wait {
+struct MysqlLockWait {
     session: u64,
     /// 0 if it is prepared and has none.
     holder_session: u64,
@@ -98,7 +98,7 @@ struct Wait {
     holder_user: String,
 }
 
-impl Wait {
+impl MysqlLockWait {
     fn read(row: &MySqlRow) -> Result<Self, sqlx::Error> {
         Ok(Self {
             session: count(row, 0)?,
@@ -110,9 +110,9 @@ impl Wait {
 }
 
 async fn edges(
-    inner: &Inner,
+    inner: &MysqlDatabase,
     session: &mut MySqlConnection,
-    server: &Server,
+    server: &MysqlServer,
     own: &[Named],
 ) -> Result<Vec<Edge<u64>>, sqlx::Error> {
     let waiting = send(session, Sql::default().text(ANY_WAITS)).await?;
@@ -124,7 +124,7 @@ async fn edges(
         .text("SELECT waits.trx_mysql_thread_id, holds.trx_mysql_thread_id, holds.trx_id, session.user");
     let sql = examine::pairs(sql, server.kind).text("holds.trx_mysql_thread_id LIMIT 2000");
     let waits = send(session, sql).await?;
-    let waits: Vec<Wait> = waits.iter().map(Wait::read).collect::<Result<_, _>>()?;
+    let waits: Vec<MysqlLockWait> = waits.iter().map(MysqlLockWait::read).collect::<Result<_, _>>()?;
     if waits.is_empty() {
         return Ok(Vec::new());
     }
@@ -133,9 +133,9 @@ async fn edges(
     let mut branches = own.clone();
     let mut prepared = HashMap::new();
     match server.kind {
-        Kind::MariaDb => {
-            let blocks_others = |wait: &&Wait| !own.contains_key(&wait.session);
-            let holder = |wait: &Wait| Some((wait.holder_session, *own.get(&wait.holder_session)?));
+        ServerKind::MariaDb => {
+            let blocks_others = |wait: &&MysqlLockWait| !own.contains_key(&wait.session);
+            let holder = |wait: &MysqlLockWait| Some((wait.holder_session, *own.get(&wait.holder_session)?));
             holders::tell(inner, &waits.iter().filter(blocks_others).filter_map(holder).collect());
             if waits.iter().any(|wait| !own.contains_key(&wait.holder_session)) {
                 branches.extend(holders::told(session).await?);
@@ -144,14 +144,14 @@ async fn edges(
                 prepared = inner.identified.update(session, server, inner.phase_two()).await?;
             }
         }
-        Kind::Mysql => {
+        ServerKind::Mysql => {
             branches.extend(other_branches(session).await?);
             if waits.iter().any(|wait| wait.holder_session == 0) {
                 prepared = prepared_branches(session, server).await?;
             }
         }
     }
-    let edge = |wait: Wait| {
+    let edge = |wait: MysqlLockWait| {
         let holder_session = (wait.holder_session != 0).then_some(wait.holder_session);
         let holder = match holder_session {
             Some(session) => branches.get(&session),
@@ -205,13 +205,13 @@ async fn other_branches(session: &mut MySqlConnection) -> Result<Vec<(u64, Named
 /// The prepared branches of this database, by InnoDB's numbers of their transactions. For MySQL.
 async fn prepared_branches(
     session: &mut MySqlConnection,
-    server: &Server,
+    server: &MysqlServer,
 ) -> Result<HashMap<u64, Named>, sqlx::Error> {
     let listed = list(session, server, |_| true).await?;
     let sql = Sql::default().text("SELECT 1 FROM ");
     let mut sql = marker::table(sql, server).text(" WHERE false");
     for (name, _) in listed.iter().take(MARKERS_MAX) {
-        sql = Key::from(name).condition(sql.text(" OR "));
+        sql = MarkerKey::from(name).condition(sql.text(" OR "));
     }
     send(session, sql.text(" FOR SHARE SKIP LOCKED")).await?;
     let locks = "SELECT engine_transaction_id, lock_data FROM performance_schema.data_locks \
@@ -221,7 +221,7 @@ async fn prepared_branches(
     for row in send(session, Sql::default().text(locks)).await? {
         // The primary key: 0x…, 0x…, 0x…
         let key = column(&row, 1)?.unwrap_or_default();
-        let of_row = listed.iter().find(|(name, _)| Key::from(name).is_lock_data(&key));
+        let of_row = listed.iter().find(|(name, _)| MarkerKey::from(name).is_lock_data(&key));
         if let Some((name, _)) = of_row {
             found.insert(count(&row, 0)?, SessionName::new(name).0);
         }

@@ -14,13 +14,13 @@ use crate::context::Context;
 /// The work that a branch's first hook must wait for. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CallContexts {
-    calls: Arc<Mutex<HashMap<(TransactionId, BranchId), Call>>>,
+    calls: Arc<Mutex<HashMap<(TransactionId, BranchId), IncomingCall>>>,
     pub(crate) own_resources: OwnResources,
 }
 
 /// The call in which a branch was enlisted.
 #[derive(Debug)]
-pub(crate) struct Call {
+pub(crate) struct IncomingCall {
     pub(crate) context: Context,
     /// Whether the branch only stands for the call. Its resource does not know it.
     pub(crate) is_empty: bool,
@@ -30,7 +30,7 @@ impl CallContexts {
     pub(crate) fn add(&self, context: &Context, branch: BranchId) {
         if !context.is_own() {
             context.add_voter();
-            let call = Call { context: context.clone(), is_empty: false };
+            let call = IncomingCall { context: context.clone(), is_empty: false };
             self.calls.lock().entry((context.id(), branch)).or_insert(call);
         }
     }
@@ -40,13 +40,13 @@ impl CallContexts {
         loop {
             let branch = BranchId::for_call(rand::random());
             if let Entry::Vacant(free) = self.calls.lock().entry((context.id(), branch)) {
-                free.insert(Call { context: context.clone(), is_empty: true });
+                free.insert(IncomingCall { context: context.clone(), is_empty: true });
                 return branch;
             }
         }
     }
 
-    pub(crate) fn take(&self, id: TransactionId, branch: BranchId) -> Option<Call> {
+    pub(crate) fn take(&self, id: TransactionId, branch: BranchId) -> Option<IncomingCall> {
         self.calls.lock().remove(&(id, branch))
     }
 }

@@ -23,7 +23,7 @@ use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::WatchStream;
 use tracing::{debug, info, warn};
 
-use self::found::Found;
+use self::found::FoundBranches;
 use super::enlister::EnlistError;
 use super::enlists::Enlists;
 use super::erased::DynResource;
@@ -31,7 +31,7 @@ use super::hooks::{Due, Runner};
 use super::operators::Operators;
 use super::recovery::inquiries::Inquiries;
 use super::shutdown::{Leaving, Origin};
-use super::state::{Input, Shared};
+use super::state::{Input, ParticipantState};
 use super::streams::absent::AbsentOwners;
 use super::streams::batch::Outgoing;
 use super::streams::owners::Owners;
@@ -44,27 +44,27 @@ use crate::observe::{Observer, Step};
 const INPUTS_MAX: usize = 1024;
 
 /// A resource, and the hooks that were ordered for it in this round.
-struct Served {
+struct ServedResource {
     runner: Arc<Runner>,
     round: Vec<Due>,
 }
 
 /// The driver's state.
-pub(crate) struct Driver {
+pub(crate) struct CoreDriver {
     core: Participant,
     clock: Clock,
     /// When this round began. Everything in the round happens at this time.
     now: Instant,
-    shared: Arc<Shared>,
+    shared: Arc<ParticipantState>,
     /// The cluster's name, once it is known. It never changes.
     cluster: Option<Cluster>,
-    resources: BTreeMap<ResourceName, Served>,
+    resources: BTreeMap<ResourceName, ServedResource>,
     observer: Observer,
     peers: Peers,
     owners: Owners,
     absent: AbsentOwners,
     inquiries: Inquiries,
-    found: Found,
+    found: FoundBranches,
     enlists: Enlists,
     operators: Operators,
     /// Enlisted branches for which no hook was ordered. They are ended when the participant stops.
@@ -83,11 +83,11 @@ pub(crate) struct Driver {
     stopping: bool,
 }
 
-impl Driver {
+impl CoreDriver {
     pub(crate) fn new(
         core: Participant,
         clock: Clock,
-        shared: Arc<Shared>,
+        shared: Arc<ParticipantState>,
         resources: &[Arc<dyn DynResource>],
         observer: Observer,
         tasks: Tasks,
@@ -95,7 +95,7 @@ impl Driver {
     ) -> Self {
         let served = resources.iter().map(|resource| {
             let runner = Runner::new(Arc::clone(resource), &shared, tasks.clone());
-            (runner.name().clone(), Served { runner: Arc::new(runner), round: Vec::new() })
+            (runner.name().clone(), ServedResource { runner: Arc::new(runner), round: Vec::new() })
         });
         let resources_served = served.collect();
         Self {
@@ -116,7 +116,7 @@ impl Driver {
             traceparents: BTreeMap::new(),
             refused: Vec::new(),
             running: 0,
-            found: Found::default(),
+            found: FoundBranches::default(),
             has_operations: false,
             leaving: None,
             idle: None,
@@ -358,7 +358,7 @@ impl Driver {
                     self.send(session, answer);
                 }
             }
-            Incoming::Refused(wire::Refused { kind, id, branch, why }) => {
+            Incoming::Refused(wire::RefusedMessage { kind, id, branch, why }) => {
                 let resource = branch.as_ref().map(|branch| branch.resource.as_str());
                 let gid = id.map(|id| tracing::field::display(id.gid));
                 let branch = branch.as_ref().map(|branch| tracing::field::display(branch.id));

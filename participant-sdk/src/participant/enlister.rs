@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::shutdown::Origin;
-use super::state::{Input, Shared};
+use super::state::{Input, ParticipantState};
 use super::streams::status::SessionStatus;
 use super::turns::OwnResources;
 use crate::context::Context;
@@ -27,11 +27,11 @@ use crate::transport::here::Connection;
 /// [`Resource::bind`](crate::participant::resource::Resource::bind). Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Enlister {
-    shared: Arc<Shared>,
+    shared: Arc<ParticipantState>,
 }
 
 impl Enlister {
-    pub(crate) fn new(shared: Arc<Shared>) -> Self {
+    pub(crate) fn new(shared: Arc<ParticipantState>) -> Self {
         Self { shared }
     }
 

@@ -17,18 +17,16 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 use uuid::Uuid;
 
-use super::driver::Driver;
+use super::driver::CoreDriver;
 use super::enlister::Enlister;
 use super::erased::DynResource;
 use super::health::pings;
 use super::lock_waits;
 use super::lock_waits::reported::Reported;
-use super::recovery::Recovery;
-use super::recovery::RecoveryError;
-use super::recovery::{forgetting, scan};
+use super::recovery::{Recovery, RecoveryError, forgetting, scan};
 use super::resource::{Registration, Resource};
 use super::shutdown::{Gate, Leaving, all_done};
-use super::state::{Input, Shared, check};
+use super::state::{Input, ParticipantState, check};
 use super::streams::members::{Follower, Sessions};
 use super::streams::status::{Quarantined, SessionStatus};
 use super::streams::wire::Clock;
@@ -57,7 +55,7 @@ const SHUTDOWN_GRACE_DEFAULT: Duration = Duration::from_secs(10);
 /// once, like a crash: prepared branches stay prepared until a restart, or until another process with the
 /// same resource ends them. If the program ends right after that, operators are told that its process has vanished.
 pub struct Participant {
-    shared: Arc<Shared>,
+    shared: Arc<ParticipantState>,
     resources: AssertUnwindSafe<Arc<[Arc<dyn DynResource>]>>,
     sessions: AssertUnwindSafe<Sessions>,
     tasks: Tasks,
@@ -419,7 +417,7 @@ impl ParticipantBuilder {
         let registrations = first_checks(for_tests, check_each(checked)).await?;
         let statuses = targets.iter().map(|(address, _)| SessionStatus::given(address, self.down.clone()));
         let (inputs, inputs_queue) = mpsc::channel(INPUTS_QUEUE_MAX);
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ParticipantState {
             instance: InstanceId::from_uuid(Uuid::new_v4()),
             inputs,
             cluster: watch::Sender::new(None),
@@ -437,7 +435,7 @@ impl ParticipantBuilder {
             calls: super::state::CallContexts::default(),
             reported: Reported::default(),
             availabilities: super::health::availability::Availabilities::default(),
-            connections: super::health::reports::Connections::default(),
+            connections: super::health::reports::ReportConnections::default(),
             observer: self.observer.clone(),
             failure: OnceLock::new(),
             stop: CancellationToken::new(),
@@ -447,7 +445,7 @@ impl ParticipantBuilder {
         }
         let tasks = Tasks::new(Arc::clone(&shared));
         let clock = Clock::start();
-        let driver = Driver::new(
+        let driver = CoreDriver::new(
             new_core(),
             clock,
             Arc::clone(&shared),

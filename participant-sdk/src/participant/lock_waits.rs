@@ -15,7 +15,7 @@ use tracing::debug;
 
 use super::erased::DynResource;
 use super::hooks::caught;
-use super::state::{Input, Shared};
+use super::state::{Input, ParticipantState};
 use crate::context::victims;
 
 /// How often to look if nothing changes. Most locks are released sooner.
@@ -31,11 +31,11 @@ const INTERVAL_MIN: Duration = Duration::from_millis(2);
 const CALM_PER_INTERVAL: u32 = 32;
 
 /// Asks the resource regularly, until the participant stops.
-pub(crate) async fn run(resource: Arc<dyn DynResource>, shared: Arc<Shared>) {
+pub(crate) async fn run(resource: Arc<dyn DynResource>, shared: Arc<ParticipantState>) {
     shared.stop.run_until_cancelled(report(&*resource, &shared)).await;
 }
 
-async fn report(resource: &dyn DynResource, shared: &Shared) {
+async fn report(resource: &dyn DynResource, shared: &ParticipantState) {
     let (mut known, mut pace, mut deadlocks) = (Vec::new(), Pace::new(), shared.reported.deadlocks());
     let for_applications = victims::Waits::new();
     loop {

@@ -26,7 +26,7 @@ use super::health::checks::cannot_take_part;
 use super::health::reports::report;
 use super::hooks::caught;
 use super::resource::{BranchContext, HookError};
-use super::state::{Input, Shared};
+use super::state::{Input, ParticipantState};
 use super::streams::wire::operators::{self as wire, About, Examine, Overrule};
 use super::tasks::Tasks;
 
@@ -39,14 +39,14 @@ const WAITING_MAX: usize = 64;
 
 /// Handles operators' requests.
 pub(super) struct Operators {
-    shared: Arc<Shared>,
+    shared: Arc<ParticipantState>,
     tasks: Tasks,
-    turns: BTreeMap<ResourceName, Turns>,
+    turns: BTreeMap<ResourceName, RequestLimits>,
 }
 
 /// Limits the requests to one resource.
 #[derive(Clone)]
-struct Turns {
+struct RequestLimits {
     resource: Arc<dyn DynResource>,
     asking: Arc<Semaphore>,
     waiting: Arc<Semaphore>,
@@ -55,9 +55,13 @@ struct Turns {
 }
 
 impl Operators {
-    pub(super) fn new(shared: Arc<Shared>, tasks: Tasks, resources: &[Arc<dyn DynResource>]) -> Self {
+    pub(super) fn new(
+        shared: Arc<ParticipantState>,
+        tasks: Tasks,
+        resources: &[Arc<dyn DynResource>],
+    ) -> Self {
         let turns = resources.iter().map(|resource| {
-            let turns = Turns {
+            let turns = RequestLimits {
                 resource: Arc::clone(resource),
                 asking: Arc::new(Semaphore::new(AT_ONCE_MAX)),
                 waiting: Arc::new(Semaphore::new(WAITING_MAX)),
@@ -69,7 +73,7 @@ impl Operators {
         Self { shared, tasks, turns }
     }
 
-    fn turns(&self, resource: &str) -> Result<Turns, String> {
+    fn turns(&self, resource: &str) -> Result<RequestLimits, String> {
         let turns = self.turns.iter().find(|(name, _)| name.as_str() == resource).map(|(_, turns)| turns);
         turns.cloned().ok_or_else(|| String::from("this participant does not have the resource"))
     }
@@ -98,20 +102,25 @@ impl Operators {
             ));
         };
         let asked = match about {
-            About::Prepared(limit) => Asked::Prepared(cluster, limit),
+            About::Prepared(limit) => OperatorQuestion::Prepared(cluster, limit),
             About::These(branches) => {
                 let open =
                     branches.iter().map(|(id, branch, _)| is_open(&BranchKey { id: *id, branch: branch.id }));
-                Asked::These {
+                OperatorQuestion::These {
                     open: open.collect(),
                     questions: branches.iter().map(|branch| wire::question(&cluster, branch)).collect(),
                 }
             }
         };
         let (inputs, instance) = (self.shared.inputs.clone(), self.shared.instance);
-        let connection =
-            self.shared.connections.lock().get(&to).filter(|_| matches!(asked, Asked::Prepared(..))).cloned();
-        let wants_problems = matches!(asked, Asked::Prepared(_, 1..));
+        let connection = self
+            .shared
+            .connections
+            .lock()
+            .get(&to)
+            .filter(|_| matches!(asked, OperatorQuestion::Prepared(..)))
+            .cloned();
+        let wants_problems = matches!(asked, OperatorQuestion::Prepared(_, 1..));
         let availability = self.shared.availabilities.of(turns.resource.name());
         self.tasks.spawn(async move {
             let work = async {
@@ -123,9 +132,9 @@ impl Operators {
                 found
             };
             let probed =
-                wants_problems.then(|| timeout(FIRST_PROBE_WAIT.get(), availability.fitness.probed()));
+                wants_problems.then(|| timeout(FIRST_PROBE_WAIT.get(), availability.health_probes.probed()));
             let (found, _) = tokio::join!(timeout(EXAMINE_TIME_MAX.get(), work), OptionFuture::from(probed));
-            let unfit = availability.fitness.problem().filter(|_| wants_problems);
+            let unfit = availability.health_probes.problem().filter(|_| wants_problems);
 
             let (unfit, others) = match &found {
                 Ok(Ok(found)) => (unfit.as_ref(), found.problems.clone()),
@@ -198,22 +207,24 @@ impl Operators {
 }
 
 /// A question to a resource.
-enum Asked {
+enum OperatorQuestion {
     These { questions: Vec<BranchQuestion>, open: Vec<bool> },
     Prepared(Cluster, usize),
 }
 
-async fn look(resource: &dyn DynResource, asked: Asked) -> Result<PreparedFindings, String> {
+async fn look(resource: &dyn DynResource, asked: OperatorQuestion) -> Result<PreparedFindings, String> {
     let found = match asked {
-        Asked::Prepared(cluster, limit) => caught(resource.examine_all(&cluster, limit)).await.map(|found| {
-            found.map(|mut found| {
-                found.findings.retain(|finding| finding.name.cluster == cluster);
-                found.more |= found.findings.len() > limit;
-                found.findings.truncate(limit);
-                found
+        OperatorQuestion::Prepared(cluster, limit) => {
+            caught(resource.examine_all(&cluster, limit)).await.map(|found| {
+                found.map(|mut found| {
+                    found.findings.retain(|finding| finding.name.cluster == cluster);
+                    found.more |= found.findings.len() > limit;
+                    found.findings.truncate(limit);
+                    found
+                })
             })
-        }),
-        Asked::These { questions, open } => caught(resource.examine(&questions))
+        }
+        OperatorQuestion::These { questions, open } => caught(resource.examine(&questions))
             .await
             .map(|found| found.map(|found| answers(questions, &open, found))),
     };
@@ -246,7 +257,7 @@ fn answers(questions: Vec<BranchQuestion>, open: &[bool], mut found: Vec<BranchF
 
 /// The present state of one branch.
 async fn stands(resource: &dyn DynResource, question: BranchQuestion) -> BranchPresence {
-    let asked = Asked::These { questions: vec![question], open: vec![false] };
+    let asked = OperatorQuestion::These { questions: vec![question], open: vec![false] };
     match timeout(EXAMINE_TIME_MAX.get(), look(resource, asked)).await {
         Ok(Ok(found)) => found.findings.first().map_or(BranchPresence::Unknown, |finding| finding.presence),
         Ok(Err(_)) | Err(_) => BranchPresence::Unknown,

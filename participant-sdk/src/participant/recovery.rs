@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::enlister::Enlister;
 use super::erased::DynResource;
 use super::resource::HookError;
-use super::state::Shared;
+use super::state::ParticipantState;
 
 /// The pause between two lists of prepared branches.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
@@ -45,7 +45,7 @@ pub(crate) type IsStalled<'a> = &'a (dyn Fn(TransactionId) -> BoxFuture<'a, bool
 
 /// The resources of one participant.
 pub(crate) struct Recovery {
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<ParticipantState>,
     pub(super) resources: Arc<[Arc<dyn DynResource>]>,
 }
 

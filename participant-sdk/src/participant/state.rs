@@ -93,7 +93,7 @@ const COMMITTED_MAX: usize = 32;
 
 /// State that all parts of one participant share.
 #[derive(Debug)]
-pub(crate) struct Shared {
+pub(crate) struct ParticipantState {
     pub(crate) instance: InstanceId,
     pub(crate) inputs: mpsc::Sender<Input>,
     /// The cluster's name. `None` until a coordinator is attached. It never changes afterwards.
@@ -121,7 +121,7 @@ pub(crate) struct Shared {
     pub(crate) calls: CallContexts,
     pub(crate) reported: Reported,
     pub(crate) availabilities: availability::Availabilities,
-    pub(crate) connections: reports::Connections,
+    pub(crate) connections: reports::ReportConnections,
     pub(crate) observer: Observer,
     /// Why the participant has [failed](tasks).
     pub(crate) failure: OnceLock<String>,
@@ -131,9 +131,9 @@ pub(crate) struct Shared {
 
 /// The observer holds a function of the program and would otherwise take this property from
 /// [`Participant`](crate::Participant). A panic leaves the rest usable: it is behind locks and channels.
-impl std::panic::RefUnwindSafe for Shared {}
+impl std::panic::RefUnwindSafe for ParticipantState {}
 
-impl Shared {
+impl ParticipantState {
     pub(crate) fn cluster(&self) -> Option<Cluster> {
         self.cluster.borrow().clone()
     }

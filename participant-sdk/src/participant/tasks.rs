@@ -8,17 +8,17 @@ use std::sync::Arc;
 use pactum_guards::panics::on_panic;
 use tokio_util::task::TaskTracker;
 
-use super::state::Shared;
+use super::state::ParticipantState;
 use super::streams::status::SessionState;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Tasks {
     tracker: TaskTracker,
-    shared: Arc<Shared>,
+    shared: Arc<ParticipantState>,
 }
 
 impl Tasks {
-    pub(crate) fn new(shared: Arc<Shared>) -> Self {
+    pub(crate) fn new(shared: Arc<ParticipantState>) -> Self {
         Self { tracker: TaskTracker::new(), shared }
     }
 
@@ -34,7 +34,7 @@ impl Tasks {
     }
 }
 
-fn fail(shared: &Shared, panic: &str) {
+fn fail(shared: &ParticipantState, panic: &str) {
     let failure = shared
         .failure
         .get_or_init(|| format!("a task of the participant has panicked ({panic}): restart this process"));

@@ -12,9 +12,9 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::enlister::{EnlistError, Enlister};
 use crate::context::Context;
-use crate::context::access::registry::{Caller, InUse, Registry, Request};
+use crate::context::access::registry::{BranchInUse, Caller, Registry, TurnRequest};
 use crate::context::access::{Asker, Role};
-use crate::context::at_commit::Held;
+use crate::context::at_commit::HeldResource;
 
 /// For each custom resource that has used [`Enlister::begin`], the registry of its open branches. Clones share the
 /// registries.
@@ -49,9 +49,9 @@ pub struct Turn {
     branch: BranchId,
     /// The guard that records this use of the branch in the registry. `None` once the use has ended, or the branch was
     /// removed.
-    in_use: Option<InUse<()>>,
-    _request: Request<()>,
-    held: Held,
+    in_use: Option<BranchInUse<()>>,
+    _request: TurnRequest<()>,
+    held: HeldResource,
 }
 
 impl Turn {
@@ -100,7 +100,7 @@ impl Enlister {
         resource: &ResourceName,
     ) -> Result<Turn, EnlistError> {
         context.refuse_unknown_task().map_err(|_reason| EnlistError::UnknownTask)?;
-        let held = Held::new(context);
+        let held = HeldResource::new(context);
         context.run_statements().await;
 
         let registry = Arc::clone(self.own_resources().lock().entry(resource.clone()).or_default());

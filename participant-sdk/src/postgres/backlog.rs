@@ -8,11 +8,11 @@ use pactum_core::id::{PreparedName, ResourceName};
 
 use super::PostgresResource;
 use super::driver::Driver;
-use super::state::Inner;
+use super::state::PostgresDatabase;
 use crate::participant::health::availability::Availability;
 use crate::participant::resource::HookError;
 use crate::sql::backlog::{AsListing, Backlog, Listing};
-use crate::sql::database::Database as _;
+use crate::sql::database::SqlDatabase as _;
 use crate::sql::limits::prompt;
 
 /// Lists the names of the prepared transactions in the current database. Most transactions run this query, so it avoids
@@ -29,7 +29,7 @@ macro_rules! any_prepared {
 }
 pub(crate) use any_prepared;
 
-impl Listing for Inner {
+impl Listing for PostgresDatabase {
     fn resource(&self) -> &ResourceName {
         &self.name
     }

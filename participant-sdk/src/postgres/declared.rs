@@ -26,7 +26,7 @@ use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
 use self::pool_hooks::Hooked;
-use self::prepared_slots::Turns;
+use self::prepared_slots::PreparedSlots;
 use self::statement::Statement;
 use super::driver::Pooled;
 use super::owned::separate_checks::SeparateChecks;
@@ -61,11 +61,11 @@ pub(super) fn check_values(statements: &[Statement]) -> Result<(), AbortReason> 
 /// Work that waits for its vote. If the transaction is never asked to commit, the abort hook removes it at the deadline.
 #[derive(Default)]
 pub(super) struct Declared {
-    work: Mutex<BTreeMap<Key, Work>>,
+    work: Mutex<BTreeMap<Key, DeclaredWork>>,
     /// Counts the calls of `at_commit`.
     calls: AtomicU64,
     pub(super) hooked: Hooked,
-    pub(super) turns: Turns,
+    pub(super) turns: PreparedSlots,
     /// Whether statements catch up before their message, since the database has had prepared branches lately.
     pub(super) separate_waits: SeparateChecks,
 }
@@ -76,13 +76,13 @@ fn of_transaction(id: TransactionId) -> RangeInclusive<Key> {
     (id, BranchId::new(0))..=(id, BranchId::new(u64::MAX))
 }
 
-fn has_statements(all: &BTreeMap<Key, Work>, id: TransactionId) -> bool {
+fn has_statements(all: &BTreeMap<Key, DeclaredWork>, id: TransactionId) -> bool {
     all.range(of_transaction(id)).any(|(_, work)| !work.order.is_empty())
 }
 
 /// Takes the statements of all branches of a transaction, in the order in which they were given, and the first connection.
-fn take_all(all: &mut BTreeMap<Key, Work>, id: TransactionId) -> Statements {
-    let mut works: Vec<&mut Work> = all.range_mut(of_transaction(id)).map(|(_, work)| work).collect();
+fn take_all(all: &mut BTreeMap<Key, DeclaredWork>, id: TransactionId) -> Statements {
+    let mut works: Vec<&mut DeclaredWork> = all.range_mut(of_transaction(id)).map(|(_, work)| work).collect();
     works.sort_by_key(|work| work.order.first().copied());
     let (mut given, mut connection, mut wait) = (Vec::new(), None, None);
     for work in works {
@@ -95,7 +95,7 @@ fn take_all(all: &mut BTreeMap<Key, Work>, id: TransactionId) -> Statements {
     Statements { list: given.into_iter().map(|(_, statement)| statement).collect(), connection, wait }
 }
 
-struct Work {
+struct DeclaredWork {
     /// All work of one context is one branch. A call that is repeated because its answer was lost has another context, and
     /// so another branch. The commit does not name the first one, and the transaction aborts instead of working twice.
     context: Context,
@@ -116,7 +116,7 @@ impl Declared {
             (*key, Arc::clone(&work.enlisted))
         } else {
             let (key, enlisted) = ((id, BranchId::working_at_vote(rand::random())), Arc::default());
-            let work = Work {
+            let work = DeclaredWork {
                 context: context.clone(),
                 enlisted: Arc::clone(&enlisted),
                 statements: Statements::default(),
@@ -182,7 +182,7 @@ impl Declared {
         statements
     }
 
-    fn lock(&self) -> parking_lot::MutexGuard<'_, BTreeMap<Key, Work>> {
+    fn lock(&self) -> parking_lot::MutexGuard<'_, BTreeMap<Key, DeclaredWork>> {
         self.work.lock()
     }
 }

@@ -18,7 +18,7 @@ use super::driver::{Driver as _, Pooled};
 use super::owned::vote;
 use super::recovery::examine;
 use super::sessions::lock_waits;
-use super::state::{Finished, Handler, Inner};
+use super::state::{Finished, Handler, PostgresDatabase};
 use super::tenants::idle_hooks;
 #[cfg(feature = "outbox")]
 use crate::context::Context;
@@ -29,12 +29,14 @@ use crate::participant::resource::{
     BranchContext, HookError, Prepared, PreparedBranch, Registration, Resource,
 };
 use crate::sql::ages::Ages;
-use crate::sql::database::{Database, Local as _, Ready, Taken, checked, give_up, nothing_open, take};
+use crate::sql::database::{
+    Local as _, Ready, SqlDatabase, WorkAtVote, checked, give_up, nothing_open, take,
+};
 use crate::sql::errors::{BranchError, has_conflict};
 use crate::sql::options::BeginOptions;
 use crate::sql::{ending, operation, register};
 
-impl Database for Inner {
+impl SqlDatabase for PostgresDatabase {
     type Connection = Box<dyn Pooled>;
     type Local = LocalTransaction;
     type Sqlx = sqlx::Postgres;
@@ -138,7 +140,7 @@ impl Database for Inner {
     }
 }
 
-impl Resource for Inner {
+impl Resource for PostgresDatabase {
     fn name(&self) -> &ResourceName {
         &self.name
     }
@@ -183,15 +185,15 @@ impl Resource for Inner {
         }
 
         let open = match take(self, branch, operation).await? {
-            Taken::Ready(Ready::Left) => return Ok(Prepared::ReadOnly),
-            Taken::Ready(Ready::Nothing) => return Err(nothing_open()),
-            Taken::Ready(Ready::Open(open)) => open,
-            Taken::Unchecked(local) if may_be_last || !vote::fits(self, &local) => {
+            WorkAtVote::Ready(Ready::Left) => return Ok(Prepared::ReadOnly),
+            WorkAtVote::Ready(Ready::Nothing) => return Err(nothing_open()),
+            WorkAtVote::Ready(Ready::Open(open)) => open,
+            WorkAtVote::Unchecked(local) if may_be_last || !vote::fits(self, &local) => {
                 checked(self, local).await?
             }
-            Taken::Unchecked(local) => match vote::check_and_prepare(self, branch, local).await? {
-                vote::Step::Voted(vote) => return Ok(vote),
-                vote::Step::Checked(open) => *open,
+            WorkAtVote::Unchecked(local) => match vote::check_and_prepare(self, branch, local).await? {
+                vote::VoteStep::Voted(vote) => return Ok(vote),
+                vote::VoteStep::Checked(open) => *open,
             },
         };
         prepare::prepare(self, branch, open, may_be_last.then(|| self.last_connections())).await
@@ -234,7 +236,7 @@ impl Resource for Inner {
                     last::withdraw(self, branch).await;
                     Ok(BranchOutcome::Aborted)
                 }
-                vote => ending::abort_lent(self, branch, vote).await,
+                vote => ending::abort_proxied(self, branch, vote).await,
             };
         }
         // Declared statements have not run.
@@ -307,7 +309,7 @@ impl Resource for Inner {
     }
 }
 
-impl Inner {
+impl PostgresDatabase {
     /// Not generic, so that the hooks are compiled in this crate.
     #[inline(never)]
     pub(crate) fn hooks(&self) -> &dyn crate::participant::erased::DynResource {

@@ -27,9 +27,9 @@ use sqlx::{PgConnection, PgPool};
 
 use self::statements::Facts;
 use super::driver::{Pooled, SqlError, is_outermost};
-use super::sessions::connections::{Connections, Control, Task};
+use super::sessions::connections::{Connections, Control, SessionPurpose};
 use crate::context::TIME_LEFT_MAX;
-use crate::sql::pool::{PoolStatus, Source};
+use crate::sql::pool::{PoolSource, PoolStatus};
 
 /// The owned sessions of one resource.
 pub(super) struct OwnedSessions {
@@ -42,13 +42,13 @@ impl OwnedSessions {
     pub(super) fn like(pool: &PgPool) -> Self {
         let options = pool.options();
         Self {
-            connections: Connections::like(pool, options.get_max_connections(), Task::Owned.into()),
+            connections: Connections::like(pool, options.get_max_connections(), SessionPurpose::Owned.into()),
             acquire_timeout: options.get_acquire_timeout().min(TIME_LEFT_MAX),
         }
     }
 }
 
-impl Source for OwnedSessions {
+impl PoolSource for OwnedSessions {
     type Taken = Box<dyn Pooled>;
 
     fn acquire(&self) -> BoxFuture<'_, Result<Box<dyn Pooled>, sqlx::Error>> {

@@ -39,16 +39,16 @@ pub fn list_prepared(session: &mut dyn Session) -> BoxFuture<'_, Result<Vec<Stri
 
 /// A read-only transaction of a [snapshot](crate::snapshot). It derefs to the driver's connection, and ends when it is dropped.
 pub struct PostgresView<D = sqlx::PgPool> {
-    reading: Reading,
+    reading: ViewTransaction,
     driver: std::marker::PhantomData<fn() -> D>,
 }
 
-struct Reading {
+struct ViewTransaction {
     resource: ResourceName,
     transaction: RolledBack,
 }
 
-impl Viewer for Reading {
+impl Viewer for ViewTransaction {
     fn resource(&self) -> &ResourceName {
         &self.resource
     }
@@ -80,7 +80,7 @@ impl<D: Driver> Source for PostgresResource<D> {
                 pool.drop_idle();
                 SnapshotError::of(resource, error)
             })?;
-            let reading = Reading { resource: resource.clone(), transaction };
+            let reading = ViewTransaction { resource: resource.clone(), transaction };
             Ok(AnyView(Box::new(PostgresView::<D> { reading, driver: std::marker::PhantomData })))
         })
     }

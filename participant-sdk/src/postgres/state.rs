@@ -19,10 +19,10 @@ use super::declared::{Declared, Translate};
 use super::driver::{Pooled, ServicePool};
 use super::owned::separate_checks::SeparateChecks;
 use super::recovery::lookup;
-use super::recovery::lost_commits::Commits;
-use super::sessions::connections::{Connections, Control, Task};
+use super::recovery::lost_commits::RecentCommits;
+use super::sessions::connections::{Connections, Control, SessionPurpose};
 #[cfg(feature = "outbox")]
-use super::sessions::key_locks::Locks;
+use super::sessions::key_locks::KeyLocks;
 use super::sessions::sql::Identifier;
 use super::tenants::tenant::Tenant;
 use crate::context::access::registry::Registry;
@@ -32,7 +32,7 @@ use crate::participant::throwaway::Throwaway;
 use crate::sql::ages::Ages;
 use crate::sql::backlog::Backlog;
 use crate::sql::connections::{MONITORING_CONNECTIONS_MAX, Pings, connections_for};
-use crate::sql::early_votes::Early;
+use crate::sql::early_votes::EarlyVotes;
 use crate::sql::lock_waits::Cancelling;
 use crate::sql::{database, operation};
 
@@ -41,7 +41,7 @@ use crate::sql::{database, operation};
 const STATEMENT_CONNECTIONS: u32 = 16;
 
 /// State that all clones share.
-pub(crate) struct Inner {
+pub(crate) struct PostgresDatabase {
     pub(crate) name: ResourceName,
     /// The service's pool, or the [owned](super::owned) sessions that take its place.
     pub(crate) pool: ServicePool,
@@ -61,7 +61,7 @@ pub(crate) struct Inner {
     pub(super) working: OnceLock<Connections>,
     /// Statements that wait for their vote.
     pub(super) declared: Declared,
-    pub(super) commits: Commits,
+    pub(super) commits: RecentCommits,
     /// Set if it shares its server with the other databases of a gateway.
     pub(crate) tenant: OnceLock<Arc<Tenant>>,
     /// Pending look-ups of prepared transactions.
@@ -71,14 +71,14 @@ pub(crate) struct Inner {
     #[cfg(feature = "executor")]
     pub(super) kept_rows: crate::sql::kept_rows::KeptRows,
     #[cfg(feature = "outbox")]
-    pub(crate) key_locks: Locks,
+    pub(crate) key_locks: KeyLocks,
     #[cfg(feature = "outbox")]
     pub(crate) preferred_options: PreferredOptions,
     /// Branches that have not been asked to vote. The pool's size limits them, since each uses one
     /// connection.
     pub(crate) begun: Arc<Registry<Finished>>,
     /// The same for branches on lent sessions.
-    pub(crate) early: Early,
+    pub(crate) early: EarlyVotes,
     /// The branches that have a session, or wait for one.
     pub(crate) ages: Arc<Ages>,
     pub(crate) cancelling: Arc<Cancelling>,
@@ -91,12 +91,12 @@ pub(crate) struct Inner {
     /// Set by the first check that found no fault.
     pub(super) passed: OnceLock<()>,
     pub(crate) throwaway: Throwaway,
-    pub(super) held: super::branch::held::Held,
-    pub(super) settings: Mutex<Settings>,
+    pub(super) held: super::branch::held::HeldSessions,
+    pub(super) settings: Mutex<PostgresSettings>,
 }
 
 #[derive(Default)]
-pub(crate) struct Settings {
+pub(crate) struct PostgresSettings {
     pub(super) operations: BTreeMap<String, Handler>,
     pub(super) witness: bool,
     /// Its branches are prepared early, so none can commit in one phase.
@@ -110,8 +110,8 @@ pub(crate) struct Settings {
     pub(super) enlister: Option<Enlister>,
 }
 
-pub(super) type Open = database::Open<Inner>;
-pub(super) type Finished = database::Finished<Inner>;
+pub(super) type Open = database::Open<PostgresDatabase>;
+pub(super) type Finished = database::Finished<PostgresDatabase>;
 
 /// A handler of one-shot transactions.
 #[derive(Clone)]
@@ -122,7 +122,7 @@ pub(super) enum Handler {
     Statements(Arc<Translate>),
 }
 
-impl Inner {
+impl PostgresDatabase {
     pub(crate) fn new(name: ResourceName, pool: ServicePool, own: PgPool, own_is_like_pool: bool) -> Self {
         let ages = Ages::of_pool(pool.status().address);
         Self {
@@ -137,7 +137,7 @@ impl Inner {
             monitoring: OnceLock::new(),
             working: OnceLock::new(),
             declared: Declared::default(),
-            commits: Commits::default(),
+            commits: RecentCommits::default(),
             tenant: OnceLock::new(),
             look_ups: lookup::LookUps::default(),
             backlog: Backlog::default(),
@@ -145,11 +145,11 @@ impl Inner {
             #[cfg(feature = "executor")]
             kept_rows: crate::sql::kept_rows::KeptRows::new(),
             #[cfg(feature = "outbox")]
-            key_locks: Locks::default(),
+            key_locks: KeyLocks::default(),
             #[cfg(feature = "outbox")]
             preferred_options: PreferredOptions::default(),
             begun: Arc::default(),
-            early: Early::default(),
+            early: EarlyVotes::default(),
             ages,
             cancelling: Arc::default(),
             usual: Arc::default(),
@@ -158,7 +158,7 @@ impl Inner {
             last_connections: OnceLock::new(),
             passed: OnceLock::new(),
             throwaway: Throwaway::default(),
-            held: super::branch::held::Held::default(),
+            held: super::branch::held::HeldSessions::default(),
             settings: Mutex::default(),
         }
     }
@@ -190,14 +190,15 @@ impl Inner {
     /// Connections that answer operators and programs that catch up, while those that end branches may all wait. Call this
     /// only inside a tokio runtime, as in a hook.
     pub(crate) fn monitoring(&self) -> &Connections {
-        self.monitoring
-            .get_or_init(|| Connections::like(&self.own, MONITORING_CONNECTIONS_MAX, Task::Monitoring.into()))
+        self.monitoring.get_or_init(|| {
+            Connections::like(&self.own, MONITORING_CONNECTIONS_MAX, SessionPurpose::Monitoring.into())
+        })
     }
 
     /// Connections that run statements. Call this only inside a tokio runtime, as in a hook.
     pub(super) fn working(&self) -> &Connections {
         self.working.get_or_init(|| {
-            Connections::like(&self.own, self.statement_connections_max(), Task::Working.into())
+            Connections::like(&self.own, self.statement_connections_max(), SessionPurpose::Working.into())
         })
     }
 
@@ -234,7 +235,7 @@ impl Inner {
         self.phase_two().acquire().await
     }
 
-    pub(crate) fn settings(&self) -> parking_lot::MutexGuard<'_, Settings> {
+    pub(crate) fn settings(&self) -> parking_lot::MutexGuard<'_, PostgresSettings> {
         self.settings.lock()
     }
 

@@ -23,21 +23,21 @@ use pactum_core::vote::AbortReason;
 use pactum_timers::sdk::ROLLBACK_TIME_MAX;
 use sqlx::MySqlPool;
 
-use super::{AnyLent, Enlistment, JoinError, Lender, Named};
+use super::{AnyProxied, Enlistment, JoinError, Named, ProxyTarget};
 use crate::context::Context;
 use crate::mysql::begin::{limit, restore_limits, save_limits};
 use crate::mysql::marker::{self, Anchor, evidence};
 use crate::mysql::names::{Xid, session_of, take_name};
-use crate::mysql::server::{Kind, Server};
+use crate::mysql::server::{MysqlServer, ServerKind};
 use crate::mysql::sql::{
     IN_TRANSACTION, Sql, TABLE_DENIED, abort_reason, is_lost, number, prepare_and_detach,
 };
-use crate::mysql::state::Inner;
+use crate::mysql::state::MysqlDatabase;
 use crate::mysql::write_counts::{WRITE_COUNTERS, WRITES};
 use crate::mysql::{MysqlResource, guards, locks, prepare, restart, waits};
 use crate::participant::resource::{HookError, Prepared};
 use crate::sql::backlog::Listing as _;
-use crate::sql::early_votes::Early;
+use crate::sql::early_votes::EarlyVotes;
 use crate::sql::ending;
 use crate::sql::errors::{BranchError, local_failure};
 use crate::sql::limits::{bounded, limited};
@@ -77,8 +77,8 @@ pub struct Work {
     pub has_shared_lock: bool,
 }
 
-impl Lender for Inner {
-    fn early(&self) -> &Early {
+impl ProxyTarget for MysqlDatabase {
+    fn early(&self) -> &EarlyVotes {
         &self.early
     }
 }
@@ -86,9 +86,9 @@ impl Lender for Inner {
 #[doc(hidden)]
 impl MysqlResource {
     /// Makes its branches run on lent sessions. Its transactions then never commit in one phase.
-    pub fn lent(&self) -> AnyLent {
+    pub fn lent(&self) -> AnyProxied {
         self.inner.settings().is_lent = true;
-        AnyLent(Arc::<Inner>::clone(&self.inner))
+        AnyProxied(Arc::<MysqlDatabase>::clone(&self.inner))
     }
 
     /// The pool whose options the resource's own connections have.
@@ -111,14 +111,14 @@ impl MysqlResource {
 
 /// The branch is enlisted first. If that fails, the session can try again, and its `SET TRANSACTION` is not used up.
 async fn join(
-    inner: &Arc<Inner>,
+    inner: &Arc<MysqlDatabase>,
     context: &Context,
     session: &mut dyn ClientSession,
 ) -> Result<(Enlistment, XaSession), JoinError> {
     let server = inner.server().await.map_err(|error| no_connection(&error))?;
     let named = Named::new(&**inner, context, false).await?;
     let (name, age) = (named.branch.name.clone(), inner.ages.begin(&named.branch.name));
-    let enlistment = named.enlist(AnyLent(Arc::<Inner>::clone(inner)), age, context).await?;
+    let enlistment = named.enlist(AnyProxied(Arc::<MysqlDatabase>::clone(inner)), age, context).await?;
 
     let xid = Xid::new(&name, &server);
     let mut xa = XaSession {
@@ -144,8 +144,8 @@ fn no_connection(error: &HookError) -> BranchError {
 
 /// A lent session with an XA transaction. It outlasts the [`Enlistment`] of a branch that aborts, until it is rolled back.
 pub struct XaSession {
-    inner: Arc<Inner>,
-    server: Arc<Server>,
+    inner: Arc<MysqlDatabase>,
+    server: Arc<MysqlServer>,
     name: PreparedName,
     xid: Xid,
     /// The server's number of the session. Some versions of MariaDB say 0 for `CONNECTION_ID()` after its first branch.
@@ -251,7 +251,7 @@ impl XaSession {
             let counts = self.count_writes(work, session).await;
             // A branch with others must keep its locks until they have committed.
             self.is_read_only |= work.is_sole && counts.is_some_and(|(before, after)| before == after);
-            if work.has_shared_lock && self.server.kind == Kind::MariaDb && !self.is_read_only {
+            if work.has_shared_lock && self.server.kind == ServerKind::MariaDb && !self.is_read_only {
                 enlistment.note_failure(&locks::shared_lock_refusal());
                 enlistment.fail(locks::shared_lock_refusal()).await;
                 self.roll_back(session).await;

@@ -20,8 +20,7 @@ use tokio::time::timeout_at;
 use self::admission::{Admitted, admit, in_time, restore_marks};
 use self::voting::Left;
 pub use self::voting::Position;
-use super::JoinError;
-use super::{AnyLent, Enlistment, Joining, Lender, Named};
+use super::{AnyProxied, Enlistment, JoinError, Joining, Named, ProxyTarget};
 use crate::context::Context;
 use crate::participant::erased::DynResource;
 use crate::participant::lifecycle::StartError;
@@ -31,10 +30,10 @@ use crate::postgres::branch::{last, marks};
 use crate::postgres::driver::{ServicePool, Session};
 use crate::postgres::sessions::primary::tenant_pool;
 use crate::postgres::sessions::sql::{Identifier, Sql, run};
-use crate::postgres::state::Inner;
+use crate::postgres::state::PostgresDatabase;
 use crate::sql::backlog::{AsListing, Listing};
 use crate::sql::delegate::delegate_hooks;
-use crate::sql::early_votes::Early;
+use crate::sql::early_votes::EarlyVotes;
 use crate::sql::errors::BranchError;
 use crate::sql::lock_waits::SessionName;
 use crate::sql::options::Isolation;
@@ -44,11 +43,11 @@ use crate::sql::options::Isolation;
 /// It ends and recovers branches like a [`PostgresResource`](crate::postgres::PostgresResource), and may share its name with one. Its
 /// transactions never commit in one phase.
 #[derive(Clone)]
-pub struct LentResource {
-    pub(crate) inner: Arc<Inner>,
+pub struct ProxiedResource {
+    pub(crate) inner: Arc<PostgresDatabase>,
 }
 
-impl LentResource {
+impl ProxiedResource {
     /// Makes a resource whose own connections are opened with `url`, which may list
     /// [several hosts](crate::postgres::sessions::primary::follow_primary). This does not wait for a connection.
     ///
@@ -61,7 +60,8 @@ impl LentResource {
         let resource = ResourceName::new(name)?;
         let (own, follower) =
             tenant_pool(url).map_err(|problem| StartError::Check { resource: resource.clone(), problem })?;
-        let inner = Inner::new(resource, ServicePool::new(own.clone()), own, true).following(follower);
+        let inner =
+            PostgresDatabase::new(resource, ServicePool::new(own.clone()), own, true).following(follower);
         inner.settings().is_lent = true;
         Ok(Self { inner: Arc::new(inner) })
     }
@@ -99,7 +99,7 @@ impl LentResource {
     }
 
     /// Makes the session's open transaction a branch of the context's. From here on the lender must not pass a COMMIT
-    /// on. Inside a savepoint, see [`LentBranch::mark_again`].
+    /// on. Inside a savepoint, see [`ProxiedBranch::mark_again`].
     ///
     /// # Errors
     /// See [`JoinError`]. The local transaction must not commit.
@@ -108,7 +108,7 @@ impl LentResource {
         context: &'a Context,
         session: &'a mut dyn Session,
         joining: Joining,
-    ) -> BoxFuture<'a, Result<LentBranch, JoinError>> {
+    ) -> BoxFuture<'a, Result<ProxiedBranch, JoinError>> {
         Box::pin(join(&self.inner, context, session, joining))
     }
 
@@ -127,35 +127,35 @@ impl LentResource {
     }
 }
 
-impl fmt::Debug for LentResource {
+impl fmt::Debug for ProxiedResource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("LentResource").field("name", &self.inner.name).finish_non_exhaustive()
     }
 }
 
 async fn join(
-    inner: &Arc<Inner>,
+    inner: &Arc<PostgresDatabase>,
     context: &Context,
     session: &mut dyn Session,
     joining: Joining,
-) -> Result<LentBranch, JoinError> {
+) -> Result<ProxiedBranch, JoinError> {
     let named = Named::new(&**inner, context, joining.is_late_root).await?;
     let admitted = admit(inner, session, &named.branch, context.traceparent(), joining).await?;
     let age = inner.ages.begin(&named.branch.name);
-    let place = named.enlist(AnyLent(Arc::<Inner>::clone(inner)), age, context).await?;
-    Ok(LentBranch { inner: Arc::clone(inner), place, admitted, checked: None })
+    let place = named.enlist(AnyProxied(Arc::<PostgresDatabase>::clone(inner)), age, context).await?;
+    Ok(ProxiedBranch { inner: Arc::clone(inner), place, admitted, checked: None })
 }
 
-impl Lender for Inner {
-    fn early(&self) -> &Early {
+impl ProxyTarget for PostgresDatabase {
+    fn early(&self) -> &EarlyVotes {
         &self.early
     }
 }
 
 /// The open transaction of a lent session, as a branch. If it is dropped, the branch votes no.
 #[must_use = "a branch that is dropped aborts its transaction"]
-pub struct LentBranch {
-    inner: Arc<Inner>,
+pub struct ProxiedBranch {
+    inner: Arc<PostgresDatabase>,
     place: Enlistment,
     admitted: Admitted,
     /// What [`can_wait`](Self::can_wait) has found.
@@ -173,7 +173,7 @@ pub enum Returned {
     Open,
 }
 
-impl LentBranch {
+impl ProxiedBranch {
     /// The server process that has the branch. No part of the SDK's interface.
     #[doc(hidden)]
     pub fn server_process(&self) -> i32 {
@@ -339,21 +339,21 @@ impl LentBranch {
 }
 
 #[doc(hidden)]
-impl AsRef<Enlistment> for LentBranch {
+impl AsRef<Enlistment> for ProxiedBranch {
     fn as_ref(&self) -> &Enlistment {
         &self.place
     }
 }
 
-impl fmt::Debug for LentBranch {
+impl fmt::Debug for ProxiedBranch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("LentBranch").field("name", &self.place.branch.name).finish_non_exhaustive()
     }
 }
 
-delegate_hooks!([] LentResource);
+delegate_hooks!([] ProxiedResource);
 
-impl AsListing for LentResource {
+impl AsListing for ProxiedResource {
     fn listing(&self) -> &dyn Listing {
         &*self.inner
     }

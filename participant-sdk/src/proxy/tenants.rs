@@ -4,19 +4,19 @@ use futures::future::BoxFuture;
 use pactum_core::id::{Cluster, Gid};
 use pactum_timers::sdk::{TIDY_PERIOD_MAX, VISIT_TRUSTED};
 
-use super::AnyLent;
-use super::postgres::LentResource;
+use super::AnyProxied;
+use super::postgres::ProxiedResource;
 use crate::participant::resource::HookError;
 use crate::postgres::sessions::lock_waits::behind_prepared;
 use crate::postgres::tenants::servers::Servers;
 use crate::postgres::tenants::tenant::Tenant;
-use crate::sql::database::Database as _;
+use crate::sql::database::SqlDatabase as _;
 
 #[doc(hidden)]
-impl LentResource {
+impl ProxiedResource {
     /// The same resource, with what all kinds of database can do.
-    pub fn any(&self) -> AnyLent {
-        AnyLent(self.inner.clone())
+    pub fn any(&self) -> AnyProxied {
+        AnyProxied(self.inner.clone())
     }
 
     /// Lets it share its server with the others of these. Call this after its settings.

@@ -38,6 +38,9 @@ pub trait Source: Sync {
 }
 
 /// `Databases::views` of a single database.
+///
+/// # Panics
+/// The next view is missing, or has another type.
 pub fn next_view<V: Any>(opened: &mut dyn Iterator<Item = AnyView>) -> V {
     *opened.next().and_then(|view| view.0.downcast::<V>().ok()).expect("each source has opened its own view")
 }

@@ -24,12 +24,12 @@ const AGE_MIN_IN_FLOW: Duration = Duration::from_millis(50);
 
 /// The branches of the resources that use one pool.
 #[derive(Debug, Default)]
-pub(crate) struct Ages(Mutex<State>);
+pub(crate) struct Ages(Mutex<AgesState>);
 
 #[derive(Debug, Default)]
-struct State {
+struct AgesState {
     /// By a number that grows.
-    branches: BTreeMap<u64, Entry>,
+    branches: BTreeMap<u64, AgeEntry>,
     next: u64,
     looked: Option<Instant>,
     /// Whether a branch has given up its session since then.
@@ -43,15 +43,15 @@ struct State {
 }
 
 #[derive(Debug)]
-struct Entry {
+struct AgeEntry {
     name: Named,
     since: Instant,
-    session: Session,
+    session: SessionUse,
     is_aborted: bool,
 }
 
 #[derive(Debug)]
-enum Session {
+enum SessionUse {
     /// It waits for a connection of the service's pool. See [`Age::signal`].
     Awaited(Option<oneshot::Sender<()>>),
     OfPool,
@@ -67,7 +67,7 @@ pub(crate) struct Age {
 
 /// What is known here when a branch may be stuck.
 #[derive(Debug)]
-pub(crate) struct Look {
+pub(crate) struct AgesView {
     /// Younger waits probably end soon.
     pub(crate) wait_min: Duration,
     /// The branches that have a session, oldest first.
@@ -92,20 +92,20 @@ impl Ages {
 
     /// A local transaction begins.
     pub(crate) fn begin(self: &Arc<Self>, name: &PreparedName) -> Age {
-        self.add(name, Session::Other)
+        self.add(name, SessionUse::Other)
     }
 
     /// The local transaction that has just begun has a connection of the service's pool.
     pub(crate) fn is_of_pool(&self, name: &PreparedName) {
         let name = SessionName::new(name).0;
         if let Some(entry) = self.lock().branches.values_mut().rev().find(|entry| entry.name == name) {
-            entry.session = Session::OfPool;
+            entry.session = SessionUse::OfPool;
         }
     }
 
     /// A branch begins to wait for the service's pool.
     pub(crate) fn wait(self: &Arc<Self>, name: &PreparedName) -> Age {
-        self.add(name, Session::Awaited(None))
+        self.add(name, SessionUse::Awaited(None))
     }
 
     pub(crate) fn grant(&self, precedence: &Precedence) {
@@ -122,24 +122,24 @@ impl Ages {
         let (name, mut state, mut is_holder) = (SessionName::new(name).0, self.lock(), false);
         for entry in state.branches.values_mut().filter(|entry| entry.name == name) {
             entry.is_aborted = true;
-            is_holder |= matches!(entry.session, Session::OfPool);
+            is_holder |= matches!(entry.session, SessionUse::OfPool);
             drop(entry.signal());
         }
         if is_holder && std::mem::take(&mut state.is_full) {
-            for signal in state.branches.values_mut().filter_map(Entry::signal) {
+            for signal in state.branches.values_mut().filter_map(AgeEntry::signal) {
                 signal.send(()).ok();
             }
         }
     }
 
     /// `None` if no branch can be stuck. The service's pool has this many connections at most.
-    pub(crate) fn look(&self, connections_max: u32) -> Option<Look> {
+    pub(crate) fn look(&self, connections_max: u32) -> Option<AgesView> {
         self.lock().look(connections_max as usize, Instant::now())
     }
 
-    fn add(self: &Arc<Self>, name: &PreparedName, session: Session) -> Age {
+    fn add(self: &Arc<Self>, name: &PreparedName, session: SessionUse) -> Age {
         let entry =
-            Entry { name: SessionName::new(name).0, since: Instant::now(), session, is_aborted: false };
+            AgeEntry { name: SessionName::new(name).0, since: Instant::now(), session, is_aborted: false };
         let mut state = self.lock();
         let number = state.next;
         state.next += 1;
@@ -147,23 +147,23 @@ impl Ages {
         Age { ages: Arc::clone(self), number }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, AgesState> {
         self.0.lock()
     }
 }
 
-impl Entry {
+impl AgeEntry {
     fn signal(&mut self) -> Option<oneshot::Sender<()>> {
-        if let Session::Awaited(signal) = &mut self.session { signal.take() } else { None }
+        if let SessionUse::Awaited(signal) = &mut self.session { signal.take() } else { None }
     }
 
     fn has_session(&self) -> bool {
-        !matches!(self.session, Session::Awaited(_))
+        !matches!(self.session, SessionUse::Awaited(_))
     }
 }
 
-impl State {
-    fn look(&mut self, connections_max: usize, now: Instant) -> Option<Look> {
+impl AgesState {
+    fn look(&mut self, connections_max: usize, now: Instant) -> Option<AgesView> {
         let passed = |since: Instant| now.saturating_duration_since(since);
         let period = self.looked.replace(now).map_or(PERIOD_MAX, passed).min(PERIOD_MAX);
         let age_min = if std::mem::take(&mut self.has_moved) { period.max(AGE_MIN_IN_FLOW) } else { period };
@@ -174,7 +174,7 @@ impl State {
         let pool = self.full_pool(connections_max, |entry| passed(entry.since) >= period);
         self.is_full = pool.is_some();
         let open = || self.branches.values().filter(|entry| entry.has_session());
-        Some(Look {
+        Some(AgesView {
             wait_min: AGE_MIN_IN_FLOW.min(period / 2),
             open: open().map(|entry| entry.name).collect(),
             aborted: open().filter(|entry| entry.is_aborted).map(|entry| entry.name).collect(),
@@ -183,8 +183,9 @@ impl State {
     }
 
     /// `None` unless branches wait, and old branches hold all connections. Any other user may give one back.
-    fn full_pool(&mut self, connections_max: usize, is_old: impl Fn(&Entry) -> bool) -> Option<FullPool> {
-        let holders = || self.branches.iter().filter(|(_, entry)| matches!(entry.session, Session::OfPool));
+    fn full_pool(&mut self, connections_max: usize, is_old: impl Fn(&AgeEntry) -> bool) -> Option<FullPool> {
+        let holders =
+            || self.branches.iter().filter(|(_, entry)| matches!(entry.session, SessionUse::OfPool));
         if holders().count() < connections_max || !holders().all(|(_, entry)| is_old(entry)) {
             return None;
         }
@@ -199,7 +200,7 @@ impl State {
     }
 }
 
-impl Look {
+impl AgesView {
     /// The aborted branches that still wait for a lock. A cancellation misses a branch that is between two waits.
     pub(crate) fn to_cancel(&self, waits: &[LockWait]) -> Vec<Named> {
         let is_waiting = |name: &Named| waits.iter().any(|wait| (wait.gid, wait.branch) == *name);
@@ -214,7 +215,7 @@ impl Age {
         let (signal, signalled) = oneshot::channel();
         if let Some(entry) = self.ages.lock().branches.get_mut(&self.number).filter(|entry| !entry.is_aborted)
         {
-            entry.session = Session::Awaited(Some(signal));
+            entry.session = SessionUse::Awaited(Some(signal));
         }
         signalled
     }
@@ -240,7 +241,7 @@ mod tests {
     }
 
     /// Looks as if this much time had passed, with a pool of two.
-    fn look_after(ages: &Ages, millis: u64) -> Option<Look> {
+    fn look_after(ages: &Ages, millis: u64) -> Option<AgesView> {
         let (mut state, passed) = (ages.lock(), Duration::from_millis(millis));
         let before = *state.looked.get_or_insert_with(Instant::now);
         state.branches.values_mut().for_each(|entry| entry.since = entry.since.min(before));

@@ -65,13 +65,13 @@ impl Decided {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Entry {
+pub(crate) struct BacklogEntry {
     pub(crate) decided: Decided,
     /// When this process first found it in this state.
     pub(crate) since: Instant,
 }
 
-pub(crate) type Entries = Arc<BTreeMap<PreparedName, Entry>>;
+pub(crate) type Entries = Arc<BTreeMap<PreparedName, BacklogEntry>>;
 
 /// Branches of other transactions, in any database.
 pub(crate) type Branches = BTreeSet<(TransactionId, Branch)>;
@@ -87,14 +87,14 @@ pub struct Backlog {
     hidden: LookUps<Branches, Hidden>,
     /// Whether the latest look has found any prepared branch, decided or not.
     had_prepared: AtomicBool,
-    commits: Commits,
+    commits: CommitEvents,
 }
 
 /// The branches that this process commits. A listener that falls behind misses some, and learns of those at its next look.
 #[derive(Debug)]
-struct Commits(broadcast::Sender<PreparedName>);
+struct CommitEvents(broadcast::Sender<PreparedName>);
 
-impl Default for Commits {
+impl Default for CommitEvents {
     fn default() -> Self {
         Self(broadcast::Sender::new(64))
     }
@@ -172,13 +172,13 @@ fn questions(prepared: &[PreparedName], last: &Entries) -> (Vec<TransactionId>, 
     let (mut ids, mut with_branches) = (Vec::new(), false);
     for name in prepared {
         match last.get(name) {
-            Some(Entry { decided: Decided::Commit(None), since })
+            Some(BacklogEntry { decided: Decided::Commit(None), since })
                 if since.elapsed() >= CATCH_UP_LINGERS.get() =>
             {
                 with_branches = true;
                 ids.push(name.id);
             }
-            Some(Entry { decided: Decided::Commit(_), .. }) => {}
+            Some(BacklogEntry { decided: Decided::Commit(_), .. }) => {}
             Some(_) | None => ids.push(name.id),
         }
     }
@@ -186,12 +186,12 @@ fn questions(prepared: &[PreparedName], last: &Entries) -> (Vec<TransactionId>, 
 }
 
 /// A commit stays one, whatever is answered later.
-fn renewed(last: Option<&Entry>, answer: Option<Decided>) -> Option<Entry> {
+fn renewed(last: Option<&BacklogEntry>, answer: Option<Decided>) -> Option<BacklogEntry> {
     let decided = match (last.map(|last| &last.decided), answer) {
         (_, Some(complete @ Decided::Commit(Some(_)))) => complete,
         (Some(known @ Decided::Commit(_)), _) => known.clone(),
         (_, answer) => answer?,
     };
     let unchanged = last.filter(|last| discriminant(&last.decided) == discriminant(&decided));
-    Some(Entry { since: unchanged.map_or_else(Instant::now, |last| last.since), decided })
+    Some(BacklogEntry { since: unchanged.map_or_else(Instant::now, |last| last.since), decided })
 }

@@ -24,38 +24,38 @@ use pactum_core::vote::AbortReason;
 
 use self::begin::{begin_new, first_role};
 use self::post_mortem::FailedWork;
-use self::work::Work;
-use super::database::{Database, Finished, Local as _, SqlxConnection};
+use self::work::ActiveWork;
+use super::database::{Finished, Local as _, SqlDatabase, SqlxConnection};
 use super::errors::BranchError;
 use super::options::BeginOptions;
 use super::transaction_view::TransactionView;
-use super::turn::{Purpose, Turn};
+use super::turn::{BranchPermit, Purpose};
 use crate::context::Context;
-use crate::context::access::registry::InUse;
-use crate::context::borrows::{Loan, Snapshot, Watch};
+use crate::context::access::registry::BranchInUse;
+use crate::context::borrows::{BranchBorrow, Snapshot, Watch};
 use crate::participant::enlister::Enlister;
 use crate::participant::health::availability;
 use crate::participant::resource::BranchContext;
 
 /// A branch that its service works on. It derefs to the [raw connection](crate::context::borrows).
-pub(crate) struct Branch<D: Database> {
+pub(crate) struct Branch<D: SqlDatabase> {
     /// The open local transaction. `None` once a method that consumes the branch, such as `enlist` or `leave`, has
     /// taken it.
-    work: Option<Work<D>>,
+    work: Option<ActiveWork<D>>,
     database: Arc<D>,
     /// The branch's transaction, and the handle through which the branch is registered with the coordinator. `None` if
     /// a test of the resource began the branch without a coordinator.
     global: Option<(Context, Enlister)>,
     /// Lets an outage of the database interrupt the transaction's closure.
-    interruptible: Option<availability::InUse>,
+    interruptible: Option<availability::ResourceUse>,
     /// Set if the program itself holds the branch.
-    loan: Option<Loan>,
+    borrow: Option<BranchBorrow>,
     /// The right to use the branch, for which other work of the transaction waits. `None` if `global` is. This
     /// field is dropped last, so that the next `begin` finds the branch idle.
-    turn: Option<Turn<D>>,
+    turn: Option<BranchPermit<D>>,
 }
 
-impl<D: Database> Branch<D> {
+impl<D: SqlDatabase> Branch<D> {
     /// Begins or continues a branch of the context's global transaction, for work of the program.
     pub(crate) async fn begin(
         database: &Arc<D>,
@@ -100,13 +100,14 @@ impl<D: Database> Branch<D> {
             (true, false) => Snapshot::Pending(local.name().branch),
             (true, true) => Snapshot::Early(local.name().branch),
         };
-        let loan = Loan::new(context, self.database.name(), Arc::<D>::clone(&self.database), snapshot);
-        let loan = self.loan.insert(loan);
-        if is_raw && let Err(reason) = loan.make_raw() {
+        let borrow =
+            BranchBorrow::new(context, self.database.name(), Arc::<D>::clone(&self.database), snapshot);
+        let borrow = self.borrow.insert(borrow);
+        if is_raw && let Err(reason) = borrow.make_raw() {
             context.set_rollback_only(&reason.message);
             return Err(BranchError::Ended(reason));
         }
-        loan.catch_up_with_begin().await;
+        borrow.catch_up_with_begin().await;
         Ok(())
     }
 
@@ -125,7 +126,8 @@ impl<D: Database> Branch<D> {
         let cluster = enlister.cluster_by(context.deadline()).await.ok_or(BranchError::DeadlinePassed)?;
         let (begun, id) = (database.begun(), context.id());
 
-        let turn = Turn::wait(&**database, context, purpose, options).await.map_err(BranchError::Ended)?;
+        let turn =
+            BranchPermit::wait(&**database, context, purpose, options).await.map_err(BranchError::Ended)?;
 
         // Refuse to begin if earlier work in this database has failed. A new local transaction would lack that
         // work's rows, so the new work might fail too, and hide the true cause.
@@ -148,7 +150,7 @@ impl<D: Database> Branch<D> {
         if begun.find_idle(id, fits).is_some()
             && !context.is_closed()
             && let Some(mut work) =
-                Box::pin(Work::resume(purpose, database, context, &enlister, options)).await?
+                Box::pin(ActiveWork::resume(purpose, database, context, &enlister, options)).await?
         {
             *work.local.user() = Some(context.clone());
             return Ok(Self::with_work(
@@ -184,22 +186,22 @@ impl<D: Database> Branch<D> {
     /// Wraps a local transaction that has just begun in a `Branch`.
     fn new(
         mut local: D::Local,
-        place: InUse<Finished<D>>,
+        place: BranchInUse<Finished<D>>,
         database: Arc<D>,
         global: Option<(Context, Enlister)>,
-        turn: Option<Turn<D>>,
+        turn: Option<BranchPermit<D>>,
     ) -> Self {
         *local.user() = global.as_ref().map(|(context, _)| context.clone());
-        Self::with_work(Work::new(local, place, None), database, global, turn)
+        Self::with_work(ActiveWork::new(local, place, None), database, global, turn)
     }
 
     fn with_work(
-        work: Work<D>,
+        work: ActiveWork<D>,
         database: Arc<D>,
         global: Option<(Context, Enlister)>,
-        turn: Option<Turn<D>>,
+        turn: Option<BranchPermit<D>>,
     ) -> Self {
-        Self { work: Some(work), database, global, interruptible: None, loan: None, turn }
+        Self { work: Some(work), database, global, interruptible: None, borrow: None, turn }
     }
 
     /// The open local transaction.
@@ -217,12 +219,12 @@ impl<D: Database> Branch<D> {
     }
 
     fn watch(&self) -> Watch {
-        self.loan.as_ref().map_or_default(Loan::watch)
+        self.borrow.as_ref().map_or_default(BranchBorrow::watch)
     }
 
     /// The local transaction of a branch that the program holds, for a statement that runs in the [`Watch`].
     pub(crate) fn for_statement(&mut self) -> (&mut D::Local, Watch) {
-        self.loan.as_ref().inspect(|loan| loan.end_raw());
+        self.borrow.as_ref().inspect(|borrow| borrow.end_raw());
         let watch = self.watch();
         watch.expect_statement();
         (self.local(), watch)
@@ -318,7 +320,7 @@ impl<D: Database> Branch<D> {
     /// For tests: hands the local transaction back to the registry without checking it. `checked` is stored in place of
     /// the check's result.
     pub(crate) fn hold_unseen(mut self, checked: D::Checked) {
-        if let Some(Work { local, place, .. }) = self.work.take() {
+        if let Some(ActiveWork { local, place, .. }) = self.work.take() {
             // Ignore the result. Handing back fails only after a request to vote or abort, and the vote is requested
             // only after this call.
             drop(place.hand_back(Finished {
@@ -333,7 +335,7 @@ impl<D: Database> Branch<D> {
 
 const HELD: &str = "the work is taken only by the calls that consume the branch";
 
-impl<D: Database> Drop for Branch<D> {
+impl<D: SqlDatabase> Drop for Branch<D> {
     fn drop(&mut self) {
         let Some(work) = self.work.take() else { return };
 
@@ -361,7 +363,7 @@ impl<D: Database> Drop for Branch<D> {
     }
 }
 
-impl<D: Database> Deref for Branch<D> {
+impl<D: SqlDatabase> Deref for Branch<D> {
     type Target = D::Connection;
 
     fn deref(&self) -> &D::Connection {
@@ -370,14 +372,14 @@ impl<D: Database> Deref for Branch<D> {
     }
 }
 
-impl<D: Database> DerefMut for Branch<D> {
+impl<D: SqlDatabase> DerefMut for Branch<D> {
     fn deref_mut(&mut self) -> &mut D::Connection {
         self.watch().lend_raw();
         self.local().connection()
     }
 }
 
-impl<D: Database> fmt::Debug for Branch<D> {
+impl<D: SqlDatabase> fmt::Debug for Branch<D> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Branch")
             .field("resource", self.database.name())

@@ -39,7 +39,7 @@ pub(crate) use self::budget::{Budget, Need};
 pub(crate) use self::ping::Pings;
 use super::ending::Failed;
 use super::errors::{is_refused_login, unsettled};
-use super::pool::{PoolStatus, Source, again_if_moved};
+use super::pool::{PoolSource, PoolStatus, again_if_moved};
 use crate::participant::resource::HookError;
 
 /// Fewest and most connections for ending branches, by default. Ending a branch is one forced write, and the
@@ -52,12 +52,12 @@ pub(crate) const MONITORING_CONNECTIONS_MAX: u32 = 2;
 
 /// The default number of connections for ending branches: half of the service's pool. A branch uses a
 /// connection of the pool for its whole work, but one of ours only for a single statement.
-pub(crate) fn connections_for(pool: &(impl Source + ?Sized)) -> u32 {
+pub(crate) fn connections_for(pool: &(impl PoolSource + ?Sized)) -> u32 {
     (pool.status().max / 2).clamp(ENDING_DEFAULT_MIN, ENDING_DEFAULT_MAX)
 }
 
 /// What connections are for, and how they are set up.
-pub(crate) trait Purpose: fmt::Debug + Send + Sync + 'static {
+pub(crate) trait SessionSetup: fmt::Debug + Send + Sync + 'static {
     type Database: Database;
     /// What is known of a session.
     type Known: Send + 'static;
@@ -70,7 +70,7 @@ pub(crate) trait Purpose: fmt::Debug + Send + Sync + 'static {
 
     /// Gets any answer from the server, on a new connection. By default this logs in, since MySQL blocks a host that often
     /// hangs up earlier.
-    fn knock(options: &Options<Self>) -> impl Future<Output = std::io::Result<()>> + Send {
+    fn ping(options: &Options<Self>) -> impl Future<Output = std::io::Result<()>> + Send {
         ping::log_in(options)
     }
 
@@ -127,15 +127,15 @@ pub(crate) trait Purpose: fmt::Debug + Send + Sync + 'static {
     }
 }
 
-type Connection<P> = <<P as Purpose>::Database as Database>::Connection;
+type Connection<P> = <<P as SessionSetup>::Database as Database>::Connection;
 type Options<P> = <Connection<P> as sqlx::Connection>::Options;
 
 /// Connections of one purpose to one database. Clones share them.
-pub(crate) struct Connections<P: Purpose> {
-    shared: Arc<Shared<P>>,
+pub(crate) struct Connections<P: SessionSetup> {
+    shared: Arc<ConnectionsState<P>>,
 }
 
-struct Shared<P: Purpose> {
+struct ConnectionsState<P: SessionSetup> {
     purpose: P,
     /// The service's pool. Its options may change, for instance after a new password.
     pool: Pool<P::Database>,
@@ -155,25 +155,25 @@ struct Shared<P: Purpose> {
 }
 
 /// The right to use a connection.
-struct Turn {
+struct ConnectionPermit {
     room: OwnedSemaphorePermit,
     seat: Option<OwnedSemaphorePermit>,
 }
 
-struct IdleOnes<P: Purpose> {
+struct IdleOnes<P: SessionSetup> {
     /// The last one was used most recently and is used next.
     all: Vec<Idle<P>>,
     /// Whether a task is closing connections that were idle for too long.
     tidied: bool,
 }
 
-struct Idle<P: Purpose> {
-    session: Session<P>,
+struct Idle<P: SessionSetup> {
+    session: OwnSession<P>,
     since: Instant,
     suspect: bool,
 }
 
-struct Session<P: Purpose> {
+struct OwnSession<P: SessionSetup> {
     connection: Connection<P>,
     options: Arc<Options<P>>,
     made: Instant,
@@ -181,7 +181,7 @@ struct Session<P: Purpose> {
     _counted: Arc<()>,
 }
 
-impl<P: Purpose> Connections<P> {
+impl<P: SessionSetup> Connections<P> {
     /// At most `connections_max` connections with the current options of the service's pool. Does not connect yet.
     pub(crate) fn like(pool: &Pool<P::Database>, connections_max: u32, purpose: P) -> Self {
         let options: PoolOptions<P::Database> = pool.options().clone();
@@ -196,7 +196,7 @@ impl<P: Purpose> Connections<P> {
             .connect_lazy_with((*pool.connect_options()).clone());
         let connections_max = connections_max as usize;
         Self {
-            shared: Arc::new(Shared {
+            shared: Arc::new(ConnectionsState {
                 purpose,
                 pool: pool.clone(),
                 maker,
@@ -219,7 +219,7 @@ impl<P: Purpose> Connections<P> {
 
     /// How many connections are idle and in use, as for a service's pool.
     pub(crate) fn status(&self) -> PoolStatus {
-        let Shared { connections_max: max, room, .. } = &*self.shared;
+        let ConnectionsState { connections_max: max, room, .. } = &*self.shared;
         let idle = self.shared.lock().all.len();
         PoolStatus::new(idle, idle + max - room.available_permits(), *max)
     }
@@ -268,7 +268,7 @@ impl<P: Purpose> Connections<P> {
         self.take(self.turn(deadline).await?).await
     }
 
-    async fn turn(&self, deadline: Instant) -> Result<Turn, HookError> {
+    async fn turn(&self, deadline: Instant) -> Result<ConnectionPermit, HookError> {
         let room = timeout_at(deadline.into(), Arc::clone(&self.shared.room).acquire_owned()).await;
         let Ok(Ok(room)) = room else {
             return Err(HookError::new(format!(
@@ -276,10 +276,10 @@ impl<P: Purpose> Connections<P> {
                 self.shared.connections_max
             )));
         };
-        Ok(Turn { room, seat: self.seat(deadline).await? })
+        Ok(ConnectionPermit { room, seat: self.seat(deadline).await? })
     }
 
-    async fn take(&self, Turn { room, seat }: Turn) -> Result<Control<P>, HookError> {
+    async fn take(&self, ConnectionPermit { room, seat }: ConnectionPermit) -> Result<Control<P>, HookError> {
         let mut control = self.control(self.session().await?, Some(room));
         control.seat = seat;
         Ok(control)
@@ -294,11 +294,11 @@ impl<P: Purpose> Connections<P> {
         Ok(self.control(self.connect().await?, None))
     }
 
-    fn control(&self, session: Session<P>, room: Option<OwnedSemaphorePermit>) -> Control<P> {
+    fn control(&self, session: OwnSession<P>, room: Option<OwnedSemaphorePermit>) -> Control<P> {
         Control { session: Some(session), answered: true, home: self.clone(), room, seat: None }
     }
 
-    async fn session(&self) -> Result<Session<P>, HookError> {
+    async fn session(&self) -> Result<OwnSession<P>, HookError> {
         loop {
             let idle = self.shared.lock().all.pop();
             let Idle { mut session, since, suspect } = match idle {
@@ -382,12 +382,12 @@ impl<P: Purpose> Connections<P> {
         }
     }
 
-    async fn connect(&self) -> Result<Session<P>, Failed> {
+    async fn connect(&self) -> Result<OwnSession<P>, Failed> {
         // In a box, since the future is large.
         again_if_moved(&self.shared.pool, || Box::pin(self.connect_once())).await
     }
 
-    async fn connect_once(&self) -> Result<Session<P>, Failed> {
+    async fn connect_once(&self) -> Result<OwnSession<P>, Failed> {
         let (purpose, maker) = (&self.shared.purpose, &self.shared.maker);
         let options = self.shared.pool.connect_options();
         let of_session = (*options).clone();
@@ -425,7 +425,7 @@ impl<P: Purpose> Connections<P> {
         };
         match purpose.refuse(&known) {
             Some(refused) => Err(Failed::Refused(refused)),
-            None => Ok(Session {
+            None => Ok(OwnSession {
                 connection,
                 options,
                 made: Instant::now(),
@@ -436,7 +436,7 @@ impl<P: Purpose> Connections<P> {
     }
 
     /// Keeps a connection for reuse, after its last statement was answered.
-    fn keep(&self, session: Session<P>) {
+    fn keep(&self, session: OwnSession<P>) {
         // Without a runtime, as at the end of the process, no connection can be reused.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         let mut idle = self.shared.lock();
@@ -474,8 +474,8 @@ impl<P: Purpose> Connections<P> {
     }
 }
 
-impl<P: Purpose> Shared<P> {
-    fn is_old(&self, session: &Session<P>) -> bool {
+impl<P: SessionSetup> ConnectionsState<P> {
+    fn is_old(&self, session: &OwnSession<P>) -> bool {
         session.made.elapsed() >= self.lifetime_max
     }
 
@@ -485,14 +485,14 @@ impl<P: Purpose> Shared<P> {
 }
 
 /// Closes a connection, and drops it if the server does not react in time.
-async fn close<P: Purpose>(session: Session<P>) {
+async fn close<P: SessionSetup>(session: OwnSession<P>) {
     if let Ok(Err(error)) = timeout(IDLE_ANSWER_TIME_MAX.get(), session.connection.close()).await {
         tracing::debug!(%error, "closing a connection");
     }
 }
 
 /// Closes connections that were idle for too long, until none is left or the resource is gone.
-fn tidy<P: Purpose>(shared: Weak<Shared<P>>) -> BoxFuture<'static, ()> {
+fn tidy<P: SessionSetup>(shared: Weak<ConnectionsState<P>>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         loop {
             sleep(TIDY_PERIOD_MAX.get()).await;
@@ -520,8 +520,8 @@ fn tidy<P: Purpose>(shared: Weak<Shared<P>>) -> BoxFuture<'static, ()> {
 }
 
 /// A connection in use. It is kept for reuse only if its last statement was answered.
-pub(crate) struct Control<P: Purpose> {
-    session: Option<Session<P>>,
+pub(crate) struct Control<P: SessionSetup> {
+    session: Option<OwnSession<P>>,
     answered: bool,
     home: Connections<P>,
     /// `None` for a connection beyond the limit.
@@ -532,7 +532,7 @@ pub(crate) struct Control<P: Purpose> {
 
 const TAKEN: &str = "taken only when this is dropped";
 
-impl<P: Purpose> Control<P> {
+impl<P: SessionSetup> Control<P> {
     /// The session. Use it only for statements with a time limit.
     pub(crate) fn session(&mut self) -> &mut Connection<P> {
         self.working().0
@@ -595,7 +595,7 @@ impl<P: Purpose> Control<P> {
     }
 }
 
-impl<P: Purpose> Drop for Control<P> {
+impl<P: SessionSetup> Drop for Control<P> {
     fn drop(&mut self) {
         let Some(session) = self.session.take() else { return };
         if !self.answered {
@@ -609,19 +609,19 @@ impl<P: Purpose> Drop for Control<P> {
     }
 }
 
-impl<P: Purpose> Clone for Connections<P> {
+impl<P: SessionSetup> Clone for Connections<P> {
     fn clone(&self) -> Self {
         Self { shared: Arc::clone(&self.shared) }
     }
 }
 
-impl<P: Purpose> fmt::Debug for Control<P> {
+impl<P: SessionSetup> fmt::Debug for Control<P> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Control").field("answered", &self.answered).finish_non_exhaustive()
     }
 }
 
-impl<P: Purpose> fmt::Debug for Connections<P> {
+impl<P: SessionSetup> fmt::Debug for Connections<P> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Do not print the pool: its options contain the database's password.
         f.debug_struct("Connections").field("purpose", &self.shared.purpose).finish_non_exhaustive()

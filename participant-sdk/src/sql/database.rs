@@ -28,10 +28,10 @@ use crate::participant::resource::BranchContext;
 /// The pause between two looks whether a closure has returned.
 const LOOK_AGAIN: Duration = Duration::from_millis(2);
 
-pub(crate) type SqlxConnection<D> = <<D as Database>::Sqlx as sqlx::Database>::Connection;
+pub(crate) type SqlxConnection<D> = <<D as SqlDatabase>::Sqlx as sqlx::Database>::Connection;
 
 /// One database, with what this process knows of its branches.
-pub(crate) trait Database: Listing + Sized + 'static {
+pub(crate) trait SqlDatabase: Listing + Sized + 'static {
     type Connection: Send;
     type Local: Local<Connection = Self::Connection>;
     /// The database as sqlx names it.
@@ -216,7 +216,7 @@ pub(crate) trait Local: Send + 'static {
     #[cfg(feature = "executor")]
     fn note_statement(&mut self, _text: &str) {}
 
-    /// The connection, for a statement that [`Database::refusal`] has seen.
+    /// The connection, for a statement that [`SqlDatabase::refusal`] has seen.
     fn connection_for_seen(&mut self) -> &mut Self::Connection {
         self.connection()
     }
@@ -232,7 +232,7 @@ pub(crate) trait Local: Send + 'static {
 }
 
 /// Work that waits for its vote.
-pub(crate) struct Finished<D: Database> {
+pub(crate) struct Finished<D: SqlDatabase> {
     pub(crate) local: D::Local,
     /// `None` if it was dropped instead of enlisted. It is then checked at its vote.
     pub(crate) checked: Option<D::Checked>,
@@ -244,13 +244,13 @@ pub(crate) struct Finished<D: Database> {
 
 /// A branch that can be prepared, and whose local transaction is still open.
 #[derive(Debug)]
-pub(crate) struct Open<D: Database> {
+pub(crate) struct Open<D: SqlDatabase> {
     pub(crate) local: D::Local,
     pub(crate) checked: D::Checked,
 }
 
 /// What a branch has here when it is asked to vote.
-pub(crate) enum Ready<D: Database> {
+pub(crate) enum Ready<D: SqlDatabase> {
     Open(Open<D>),
     /// The service took the branch out, or did nothing in it.
     Left,
@@ -259,7 +259,7 @@ pub(crate) enum Ready<D: Database> {
 }
 
 /// A branch's work at its vote.
-pub(crate) enum Taken<D: Database> {
+pub(crate) enum WorkAtVote<D: SqlDatabase> {
     Ready(Ready<D>),
     /// Work that must still pass its check.
     Unchecked(D::Local),
@@ -269,43 +269,46 @@ pub(crate) enum Taken<D: Database> {
 ///
 /// # Errors
 /// The branch must vote no, and has ended.
-pub(crate) async fn ready<D: Database>(
+pub(crate) async fn ready<D: SqlDatabase>(
     database: &D,
     branch: &BranchContext,
     operation: Option<&Operation>,
 ) -> Result<Ready<D>, AbortReason> {
     match take(database, branch, operation).await? {
-        Taken::Ready(ready) => Ok(ready),
-        Taken::Unchecked(local) => checked(database, local).await.map(Ready::Open),
+        WorkAtVote::Ready(ready) => Ok(ready),
+        WorkAtVote::Unchecked(local) => checked(database, local).await.map(Ready::Open),
     }
 }
 
 /// The first half of [`ready`].
-pub(crate) async fn take<D: Database>(
+pub(crate) async fn take<D: SqlDatabase>(
     database: &D,
     branch: &BranchContext,
     operation: Option<&Operation>,
-) -> Result<Taken<D>, AbortReason> {
+) -> Result<WorkAtVote<D>, AbortReason> {
     if let Some(operation) = operation {
-        return Box::pin(operation::execute(database, branch, operation)).await.map(Taken::Unchecked);
+        return Box::pin(operation::execute(database, branch, operation)).await.map(WorkAtVote::Unchecked);
     }
 
     let PreparedName { id, branch, .. } = branch.name;
-    let Some(state) = database.begun().take(id, branch) else { return Ok(Taken::Ready(Ready::Nothing)) };
+    let Some(state) = database.begun().take(id, branch) else { return Ok(WorkAtVote::Ready(Ready::Nothing)) };
 
     let ready = match state.for_vote(database.name())? {
         Some(Finished { local, checked: Some(checked), .. }) => Ready::Open(Open { local, checked }),
         Some(Finished { local, is_optional: true, .. }) => {
             Box::pin(checked(database, local)).await.map_or(Ready::Left, Ready::Open)
         }
-        Some(Finished { local, .. }) => return Ok(Taken::Unchecked(local)),
+        Some(Finished { local, .. }) => return Ok(WorkAtVote::Unchecked(local)),
         None => Ready::Left,
     };
-    Ok(Taken::Ready(ready))
+    Ok(WorkAtVote::Ready(ready))
 }
 
 /// Checks finished work, and rolls it back if it cannot be prepared.
-pub(crate) async fn checked<D: Database>(database: &D, mut local: D::Local) -> Result<Open<D>, AbortReason> {
+pub(crate) async fn checked<D: SqlDatabase>(
+    database: &D,
+    mut local: D::Local,
+) -> Result<Open<D>, AbortReason> {
     match database.check(&mut local).await {
         Ok(checked) => Ok(Open { local, checked }),
         Err(reason) => Err(refuse(local, reason).await),
@@ -319,11 +322,11 @@ pub(crate) async fn refuse(local: impl Local, reason: AbortReason) -> AbortReaso
 }
 
 /// Ends the branch without effect if it has not been asked to vote. Returns false if it is not known here.
-pub(crate) async fn give_up<D: Database>(database: &D, name: &PreparedName) -> bool {
+pub(crate) async fn give_up<D: SqlDatabase>(database: &D, name: &PreparedName) -> bool {
     database.ages().abort(name);
 
     match database.begun().take(name.id, name.branch) {
-        Some(access::State::Idle(Finished { mut local, .. })) => {
+        Some(access::BranchState::Idle(Finished { mut local, .. })) => {
             // A closure that could still use the connection would go on outside of the transaction.
             if let Some(user) = local.user().take().filter(|user| user.enlists_dropped() && local.is_shared())
             {

@@ -1,4 +1,4 @@
-//! The votes of branches that are prepared before a coordinator asks for it (`lent.rs`).
+//! The votes of branches that are prepared before a coordinator asks for it (`proxy.rs`).
 //!
 //! One lock for each branch orders its PREPARE and its hooks. A hook waits for a PREPARE that is under way, and no PREPARE
 //! begins after a hook. The first hook removes the branch.
@@ -23,10 +23,10 @@ pub(crate) type Vote = Option<Result<Prepared, AbortReason>>;
 
 /// The branches of one resource that no hook has taken.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Early(Arc<Mutex<BTreeMap<PreparedName, Arc<Entry>>>>);
+pub(crate) struct EarlyVotes(Arc<Mutex<BTreeMap<PreparedName, Arc<EarlyVote>>>>);
 
 #[derive(Debug)]
-pub(crate) struct Entry {
+pub(crate) struct EarlyVote {
     vote: Arc<tokio::sync::Mutex<Vote>>,
     /// A hook has come. It may still wait for the lock.
     reached: CancellationToken,
@@ -36,16 +36,16 @@ pub(crate) struct Entry {
 /// One branch, for its session. Unless it is [kept](Self::keep), dropping this removes the branch.
 #[derive(Debug)]
 pub(crate) struct Slot {
-    entry: Arc<Entry>,
-    unknown: Option<(Early, PreparedName)>,
+    entry: Arc<EarlyVote>,
+    unknown: Option<(EarlyVotes, PreparedName)>,
     held: Option<OwnedMutexGuard<Vote>>,
 }
 
-impl Early {
+impl EarlyVotes {
     /// Adds an open branch.
     pub(crate) fn open(&self, name: PreparedName) -> Slot {
         let taken = CancellationToken::new();
-        let entry = Arc::new(Entry { vote: Arc::default(), reached: taken.child_token(), taken });
+        let entry = Arc::new(EarlyVote { vote: Arc::default(), reached: taken.child_token(), taken });
         self.lock().insert(name.clone(), Arc::clone(&entry));
         Slot { entry, unknown: Some((self.clone(), name)), held: None }
     }
@@ -60,7 +60,7 @@ impl Early {
     }
 
     /// Takes a branch for a hook. If it is still open, it can only abort.
-    pub(crate) fn take(&self, name: &PreparedName) -> Option<Arc<Entry>> {
+    pub(crate) fn take(&self, name: &PreparedName) -> Option<Arc<EarlyVote>> {
         self.lock().remove(name).inspect(|entry| entry.taken.cancel())
     }
 
@@ -78,12 +78,12 @@ impl Early {
         Some(entry.vote().await.unwrap_or_else(|| Err(not_committed(resource))))
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<PreparedName, Arc<Entry>>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<PreparedName, Arc<EarlyVote>>> {
         self.0.lock()
     }
 }
 
-impl Entry {
+impl EarlyVote {
     /// Whether its PREPARE is under way.
     pub(crate) fn is_busy(&self) -> bool {
         self.vote.try_lock().is_err()
@@ -155,7 +155,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_hook_waits_for_a_prepare_and_no_prepare_follows_a_hook() {
-        let early = Early::default();
+        let early = EarlyVotes::default();
         let [first, second] =
             [(); 2].map(|()| branch_context(&Cluster::new("test").unwrap(), Duration::ZERO).name);
         let mut slot = early.open(first.clone());

@@ -59,12 +59,12 @@ pub(crate) trait Phase2: Send + Sync {
     }
 
     /// How an execution ended that is no longer prepared. A reported commit is durable.
-    fn fate(
+    fn execution_outcome(
         &self,
         name: &PreparedName,
         execution: u64,
         anchor: &Self::Anchor,
-    ) -> impl Future<Output = Result<Fate, HookError>> + Send;
+    ) -> impl Future<Output = Result<EvidenceOutcome, HookError>> + Send;
 
     /// The error if a branch was prepared in another database than the one that this resource leads to.
     fn elsewhere(&self, name: &PreparedName, anchor: &Self::Anchor) -> HookError;
@@ -114,7 +114,7 @@ impl From<Failed> for HookError {
 
 /// How an execution ended that is no longer prepared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum EvidenceOutcome {
     Committed,
     Aborted,
     InProgress,
@@ -165,14 +165,14 @@ async fn commit_by_evidence<D: Phase2>(
         return Ok(BranchOutcome::Committed);
     }
     // In a box, since this rare case needs a large future.
-    let fate = Box::pin(database.fate(name, execution, anchor)).await?;
-    let outcome = match fate {
-        Fate::Committed => BranchOutcome::Committed,
-        Fate::Aborted => BranchOutcome::Heuristic(HeuristicOutcome::Aborted),
-        Fate::Unprovable => BranchOutcome::Heuristic(HeuristicOutcome::Hazard),
+    let execution_outcome = Box::pin(database.execution_outcome(name, execution, anchor)).await?;
+    let outcome = match execution_outcome {
+        EvidenceOutcome::Committed => BranchOutcome::Committed,
+        EvidenceOutcome::Aborted => BranchOutcome::Heuristic(HeuristicOutcome::Aborted),
+        EvidenceOutcome::Unprovable => BranchOutcome::Heuristic(HeuristicOutcome::Hazard),
         // An order that reached another database than the branch's is never acknowledged.
-        Fate::Elsewhere => return Err(database.elsewhere(name, anchor)),
-        Fate::InProgress => return Err(database.in_progress(name, execution)),
+        EvidenceOutcome::Elsewhere => return Err(database.elsewhere(name, anchor)),
+        EvidenceOutcome::InProgress => return Err(database.in_progress(name, execution)),
     };
     if let Some(other) = found
         && other != execution
@@ -212,16 +212,18 @@ pub(crate) async fn abort<D: Phase2>(
         return Ok(BranchOutcome::Aborted);
     };
     // It was prepared and is gone. We ended it and lost the answer, or someone ended it by hand.
-    match database.fate(name, execution, &anchor).await? {
-        Fate::Committed => Ok(BranchOutcome::Heuristic(HeuristicOutcome::Committed)),
+    match database.execution_outcome(name, execution, &anchor).await? {
+        EvidenceOutcome::Committed => Ok(BranchOutcome::Heuristic(HeuristicOutcome::Committed)),
         // If it is prepared elsewhere, the next scan there finds it and it is rolled back then.
-        Fate::Aborted | Fate::Unprovable | Fate::Elsewhere => Ok(BranchOutcome::Aborted),
-        Fate::InProgress => Err(database.in_progress(name, execution)),
+        EvidenceOutcome::Aborted | EvidenceOutcome::Unprovable | EvidenceOutcome::Elsewhere => {
+            Ok(BranchOutcome::Aborted)
+        }
+        EvidenceOutcome::InProgress => Err(database.in_progress(name, execution)),
     }
 }
 
 /// The same for the branch of a lent session, given what came of its COMMIT.
-pub(crate) async fn abort_lent<D: Phase2>(
+pub(crate) async fn abort_proxied<D: Phase2>(
     database: &D,
     branch: &BranchContext,
     vote: Option<Result<Prepared, AbortReason>>,
@@ -339,10 +341,12 @@ async fn became<D: Phase2>(
     execution: u64,
     anchor: &D::Anchor,
 ) -> BranchPresence {
-    match database.fate(name, execution, anchor).await {
-        Ok(Fate::Committed) => BranchPresence::Committed,
-        Ok(Fate::Aborted) => BranchPresence::Aborted,
-        Ok(Fate::InProgress | Fate::Unprovable | Fate::Elsewhere) => BranchPresence::Unknown,
+    match database.execution_outcome(name, execution, anchor).await {
+        Ok(EvidenceOutcome::Committed) => BranchPresence::Committed,
+        Ok(EvidenceOutcome::Aborted) => BranchPresence::Aborted,
+        Ok(EvidenceOutcome::InProgress | EvidenceOutcome::Unprovable | EvidenceOutcome::Elsewhere) => {
+            BranchPresence::Unknown
+        }
         Err(error) => {
             tracing::warn!(branch = %name, %error, "could not find out how the branch ended");
             BranchPresence::Unknown

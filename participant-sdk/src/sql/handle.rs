@@ -20,10 +20,10 @@ use futures::future::BoxFuture;
 use pactum_core::vote::AbortKind;
 use parking_lot::Mutex;
 
-use self::any_database::{Lender, Lent};
+use self::any_database::{AnyBranch, AnyDatabase};
 pub use self::connection::HandleConnection;
 use super::branch::Branch;
-use super::database::Database;
+use super::database::SqlDatabase;
 use super::errors::BranchError;
 use super::options::BeginOptions;
 use super::turn::Purpose;
@@ -61,7 +61,7 @@ pub type MysqlHandle = Handle<sqlx::MySql>;
 /// If the database cannot take part, a statement fails with an error that has a [`BranchError`] among its sources. That error is
 /// [`sqlx::Error::Configuration`] after a mistake of the program, and otherwise [`sqlx::Error::Io`].
 pub struct Handle<DB: sqlx::Database> {
-    database: Arc<dyn Lender<DB>>,
+    database: Arc<dyn AnyDatabase<DB>>,
     context: Context,
     options: BeginOptions,
     /// The connection of a transaction that `Acquire::begin` has begun.
@@ -69,12 +69,12 @@ pub struct Handle<DB: sqlx::Database> {
 }
 
 impl<DB: sqlx::Database> Handle<DB> {
-    pub(crate) fn new(database: Arc<dyn Lender<DB>>, context: &Context, options: BeginOptions) -> Self {
+    pub(crate) fn new(database: Arc<dyn AnyDatabase<DB>>, context: &Context, options: BeginOptions) -> Self {
         Self { database, context: context.clone(), options, kept: Mutex::default() }
     }
 
     /// Gets the branch for one statement.
-    async fn lend(&self, purpose: Purpose) -> Result<Box<dyn Lent<DB>>, sqlx::Error> {
+    async fn lend(&self, purpose: Purpose) -> Result<Box<dyn AnyBranch<DB>>, sqlx::Error> {
         let lending = Arc::clone(&self.database).lend(purpose, self.context.clone(), self.options);
         lending.await.map_err(not_run)
     }
@@ -82,7 +82,7 @@ impl<DB: sqlx::Database> Handle<DB> {
     /// Runs a statement of the SDK, such as that of a lock, as a statement of this handle.
     pub(crate) async fn run_in<D, T, C>(&self, call: C) -> Result<T, sqlx::Error>
     where
-        D: Database<Sqlx = DB>,
+        D: SqlDatabase<Sqlx = DB>,
         T: Send + 'static,
         C: for<'a> FnOnce(&'a mut D::Local) -> BoxFuture<'a, Result<T, BranchError>> + Send + 'static,
     {

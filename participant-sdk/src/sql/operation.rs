@@ -11,7 +11,7 @@ use futures::FutureExt as _;
 use pactum_core::coordinator::Operation;
 use pactum_core::vote::{AbortKind, AbortReason};
 
-use super::database::{Database, Local as _, refuse};
+use super::database::{Local as _, SqlDatabase, refuse};
 use super::errors::{BranchError, abort_reason};
 use super::options::BeginOptions;
 use crate::participant::resource::BranchContext;
@@ -67,7 +67,7 @@ impl From<SqlError> for NoVote {
 ///
 /// The handler may take until the deadline. If it panics or does not return, the branch votes no and its
 /// session is closed, since the session's state is unknown.
-pub(crate) async fn execute<D: Database>(
+pub(crate) async fn execute<D: SqlDatabase>(
     database: &D,
     branch: &BranchContext,
     operation: &Operation,

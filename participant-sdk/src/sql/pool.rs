@@ -53,7 +53,7 @@ impl PoolStatus {
 }
 
 /// A service's pool.
-pub(crate) trait Source: Send + Sync {
+pub(crate) trait PoolSource: Send + Sync {
     type Taken;
 
     fn acquire(&self) -> BoxFuture<'_, Result<Self::Taken, sqlx::Error>>;
@@ -70,7 +70,7 @@ pub(crate) trait Closable: Send + 'static {
     fn close(self);
 }
 
-impl<D: Database> Source for Pool<D> {
+impl<D: Database> PoolSource for Pool<D> {
     type Taken = PoolConnection<D>;
 
     fn acquire(&self) -> BoxFuture<'_, Result<Self::Taken, sqlx::Error>> {
@@ -121,7 +121,7 @@ pub(crate) async fn again_if_moved<D: Database, F: Future>(
 }
 
 /// Takes a connection and begins the branch's local transaction on it.
-pub(crate) async fn begin<S: Source + ?Sized, L, F>(
+pub(crate) async fn begin<S: PoolSource + ?Sized, L, F>(
     pool: &S,
     ages: &Arc<Ages>,
     name: &PreparedName,
@@ -147,7 +147,7 @@ where
 ///
 /// When a deadlock frees a connection, a transaction that has just begun would take it, and close the next circle. So those
 /// without another branch then go to the end of the pool's queue.
-async fn connection_of_branch<S: Source + ?Sized>(
+async fn connection_of_branch<S: PoolSource + ?Sized>(
     pool: &S,
     ages: &Arc<Ages>,
     name: &PreparedName,
@@ -177,7 +177,7 @@ async fn connection_of_branch<S: Source + ?Sized>(
 }
 
 /// Takes a connection of the service's pool before the deadline. Nothing was sent if this is dropped while waiting.
-pub(crate) async fn connection<S: Source + ?Sized>(
+pub(crate) async fn connection<S: PoolSource + ?Sized>(
     pool: &S,
     deadline: Instant,
 ) -> Result<S::Taken, BranchError> {
@@ -194,7 +194,7 @@ pub(crate) async fn connection<S: Source + ?Sized>(
 /// idle connections, none of them answers. So after one silence all idle connections are closed, and another one is
 /// taken beside the first. The first is not given up: it may be connecting to a busy server, and to begin that again
 /// and again would keep the server busy.
-async fn take<S: Source + ?Sized>(pool: &S) -> Result<S::Taken, sqlx::Error> {
+async fn take<S: PoolSource + ?Sized>(pool: &S) -> Result<S::Taken, sqlx::Error> {
     let has_idle = pool.status().idle > 0;
     let mut acquiring = pool.acquire();
     if !has_idle {
@@ -255,12 +255,12 @@ pub(crate) trait RollBack: Clone + Send + 'static {
 }
 
 /// A session of the pool with an open local transaction, which is rolled back when this is dropped.
-pub(crate) struct InTransaction<R: RollBack> {
+pub(crate) struct OpenSession<R: RollBack> {
     session: Doubtful<R::Connection>,
     pub(crate) how: R,
 }
 
-impl<R: RollBack> InTransaction<R> {
+impl<R: RollBack> OpenSession<R> {
     /// The transaction has begun.
     pub(crate) fn new(session: Doubtful<R::Connection>, how: R) -> Self {
         Self { session, how }
@@ -290,7 +290,7 @@ impl<R: RollBack> InTransaction<R> {
     }
 }
 
-impl<R: RollBack> Drop for InTransaction<R> {
+impl<R: RollBack> Drop for OpenSession<R> {
     fn drop(&mut self) {
         // Without a runtime the session is closed.
         if let Ok(runtime) = Handle::try_current()
@@ -301,7 +301,7 @@ impl<R: RollBack> Drop for InTransaction<R> {
     }
 }
 
-impl<R: RollBack> fmt::Debug for InTransaction<R> {
+impl<R: RollBack> fmt::Debug for OpenSession<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("InTransaction").finish_non_exhaustive()
     }

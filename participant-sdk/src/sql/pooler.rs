@@ -13,7 +13,7 @@ use sqlx::Connection;
 use crate::participant::resource::HookError;
 
 /// A connection that can ask which session of the server serves it.
-pub(crate) trait Served: Connection + Sized {
+pub(crate) trait ServerSession: Connection + Sized {
     /// What the user must change.
     const CURE: &'static str;
 
@@ -22,7 +22,10 @@ pub(crate) trait Served: Connection + Sized {
 }
 
 /// Looks for such a pooler. If a connection fails, that is ignored: the next one reports the problem.
-pub(crate) async fn check<C: Served>(resource: &ResourceName, options: &C::Options) -> Result<(), HookError> {
+pub(crate) async fn check<C: ServerSession>(
+    resource: &ResourceName,
+    options: &C::Options,
+) -> Result<(), HookError> {
     match C::has_pooler(options).await {
         Ok(true) => Err(HookError::new(format!(
             "resource {resource}: two connections share one session of the server: {}",

@@ -14,11 +14,11 @@ use pactum_core::coordinator::{Operation, RegisterAnswer};
 use pactum_core::id::{Gid, PreparedName};
 use pactum_core::vote::{AbortKind, AbortReason};
 
-use super::database::{Database, Local as _, Open, Ready, ready};
+use super::database::{Local as _, Open, Ready, SqlDatabase, ready};
 use crate::participant::resource::BranchContext;
 
 /// The markers of a database.
-pub(crate) trait Register: Database {
+pub(crate) trait Register: SqlDatabase {
     /// Inserts the marker and commits the work.
     ///
     /// An error says nothing about the outcome.

@@ -4,12 +4,12 @@
 use pactum_core::id::ResourceName;
 use pactum_core::vote::{AbortKind, AbortReason};
 
-use super::database::{Database, Finished};
+use super::database::{Finished, SqlDatabase};
 use super::options::BeginOptions;
 use crate::context::Context;
 use crate::context::access::Asker;
-use crate::context::access::registry::{Caller, Request, TooLate};
-use crate::context::at_commit::Held;
+use crate::context::access::registry::{Caller, TooLate, TurnRequest};
+use crate::context::at_commit::HeldResource;
 
 /// The reason why a branch is begun.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,14 +45,14 @@ impl Purpose {
 
 /// The right to use a transaction's branch in one database. A program holds it for as long as it holds
 /// the branch.
-pub(crate) struct Turn<D: Database> {
-    _held: Held,
+pub(crate) struct BranchPermit<D: SqlDatabase> {
+    _held: HeldResource,
     /// The request that holds the turn. `None` for a branch that was begun with `BeginOptions::separate`, which shares
     /// its local transaction with no other work and so needs no turn.
-    pub(crate) request: Option<Request<Finished<D>>>,
+    pub(crate) request: Option<TurnRequest<Finished<D>>>,
 }
 
-impl<D: Database> Turn<D> {
+impl<D: SqlDatabase> BranchPermit<D> {
     /// Waits until other work of the transaction has stopped using its branch in this database.
     ///
     /// # Errors
@@ -63,7 +63,7 @@ impl<D: Database> Turn<D> {
         purpose: Purpose,
         options: BeginOptions,
     ) -> Result<Self, AbortReason> {
-        let held = Held::new(context);
+        let held = HeldResource::new(context);
         if matches!(purpose, Purpose::Work | Purpose::Declared | Purpose::Statement | Purpose::Connection) {
             context.run_statements().await;
         }

@@ -23,7 +23,7 @@ use tokio::sync::broadcast;
 use tokio::time::{Instant, sleep};
 
 use self::coordinators::{Coordinators, decided, enlisted, hidden};
-use super::backlog::{Branches, Decided, Entries, Entry, Listing};
+use super::backlog::{BacklogEntry, Branches, Decided, Entries, Listing};
 use crate::context::visibility::Used;
 use crate::participant::resource::HookError;
 
@@ -53,10 +53,10 @@ pub enum CatchUpError {
     },
 }
 
-type Awaited = BTreeMap<PreparedName, Entry>;
+type Awaited = BTreeMap<PreparedName, BacklogEntry>;
 
 /// One attempt of a program to catch up in one database.
-pub(crate) struct Wait<'a> {
+pub(crate) struct CatchUpWait<'a> {
     pub(crate) coordinators: &'a dyn Coordinators,
     pub(crate) database: &'a dyn Listing,
     /// The other databases and services that the program has used. With `None`, the program waits for all decided
@@ -64,7 +64,7 @@ pub(crate) struct Wait<'a> {
     pub(crate) used: Option<Used>,
 }
 
-impl Wait<'_> {
+impl CatchUpWait<'_> {
     /// Waits until the awaited branches have ended. Returns how long that took, which is zero in the usual case that
     /// there were none.
     pub(crate) async fn run(self) -> Result<Duration, CatchUpError> {
@@ -215,7 +215,7 @@ async fn forget_committed(awaited: &mut Awaited, commits: &mut broadcast::Receiv
 /// Returns the branches of a committed transaction, or `None` if they are unknown. If the log's record is lost or
 /// unreadable, we assume a branch in each database that the program has used. These stand-ins have the id 0, which a
 /// coordinator reads as "whichever branch of the transaction is prepared there".
-fn branches_of(entry: &Entry, used: Option<&BTreeSet<ResourceName>>) -> Option<Vec<Branch>> {
+fn branches_of(entry: &BacklogEntry, used: Option<&BTreeSet<ResourceName>>) -> Option<Vec<Branch>> {
     if !matches!(entry.decided, Decided::Commit(None) | Decided::Unclear) || !lingers(entry) {
         return entry.decided.branches().map(<[Branch]>::to_vec);
     }
@@ -231,7 +231,7 @@ fn branches_of(entry: &Entry, used: Option<&BTreeSet<ResourceName>>) -> Option<V
 /// Whether a branch has been prepared for so long that the coordinators should be asked about it. A committed
 /// transaction whose list of branches is not known yet gets more time, because that list may show that the program need
 /// not wait for it.
-fn lingers(entry: &Entry) -> bool {
+fn lingers(entry: &BacklogEntry) -> bool {
     match entry.decided {
         Decided::Commit(None) => entry.since.elapsed() >= CATCH_UP_ANSWER.get().min(CATCH_UP.get()),
         Decided::Unclear => entry.since.elapsed() >= CATCH_UP_LINGERS.get(),

@@ -17,7 +17,7 @@ use pactum_timers::sdk::SCAN_TIMEOUT;
 use tokio::time::{timeout, timeout_at};
 
 use super::ids::{Contents, id_of, new_label, overruled_mark, owner_mark};
-use super::{Inner, Store, StoreResource};
+use super::{SharedStore, Store, StoreResource};
 use crate::context::visibility::Used;
 use crate::error::BoxError;
 use crate::participant::enlister::Enlister;
@@ -27,7 +27,7 @@ use crate::participant::resource::{
     BranchContext, HookError, Prepared, PreparedBranch, Registration, Resource,
 };
 use crate::sql::backlog::{AsListing, Backlog, Listing};
-use crate::sql::waiting::Wait;
+use crate::sql::waiting::CatchUpWait;
 
 impl<S: Store> Resource for StoreResource<S> {
     fn name(&self) -> &ResourceName {
@@ -178,7 +178,7 @@ impl<S: Store> Resource for StoreResource<S> {
     }
 }
 
-impl<S: Store> Inner<S> {
+impl<S: Store> SharedStore<S> {
     fn take_changes(&self, name: &PreparedName) -> Option<Vec<S::Change>> {
         self.state().added.remove(&(name.id, name.branch))
     }
@@ -263,7 +263,7 @@ impl<S: Store> Inner<S> {
     async fn await_earlier_commits(&self, branch: &BranchContext) -> Result<(), AbortReason> {
         let Some(enlister) = self.state().enlister.clone() else { return Ok(()) };
         let used = Used { services: Some(branch.name.id), ..Used::default() };
-        let wait = Wait { coordinators: &enlister, database: self, used: Some(used) };
+        let wait = CatchUpWait { coordinators: &enlister, database: self, used: Some(used) };
         match timeout_at(branch.deadline.into(), Box::pin(wait.run())).await {
             Ok(waited) => waited
                 .map(drop)
@@ -275,7 +275,7 @@ impl<S: Store> Inner<S> {
     }
 }
 
-impl<S: Store> Listing for Inner<S> {
+impl<S: Store> Listing for SharedStore<S> {
     fn resource(&self) -> &ResourceName {
         &self.name
     }

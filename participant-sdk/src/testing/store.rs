@@ -100,7 +100,7 @@ struct Test<Open, Change, Read, V> {
 }
 
 /// A prepared branch. It changes two keys, so that the test notices a commit that was only half applied.
-struct Branch {
+struct TestBranch {
     id: String,
     keys: [String; 2],
 }
@@ -306,17 +306,17 @@ where
         .await
     }
 
-    async fn prepare(&self, store: &S, keys: &[String; 2], numbers: &[u32]) -> Checked<Branch> {
+    async fn prepare(&self, store: &S, keys: &[String; 2], numbers: &[u32]) -> Checked<TestBranch> {
         let id = new_id();
         self.ids.lock().push(id.clone());
         let changes: Vec<_> =
             numbers.iter().flat_map(|number| keys.iter().map(|key| (self.change)(key, *number))).collect();
         let what = format!("`prepare` with {} changes", changes.len());
         call(&what, "it must accept any number of changes, also none", store.prepare(&id, changes)).await?;
-        Ok(Branch { id, keys: keys.clone() })
+        Ok(TestBranch { id, keys: keys.clone() })
     }
 
-    async fn transact(&self, store: &S, keys: &[String; 2], numbers: &[u32]) -> Checked<Branch> {
+    async fn transact(&self, store: &S, keys: &[String; 2], numbers: &[u32]) -> Checked<TestBranch> {
         let branch = self.prepare(store, keys, numbers).await?;
         call("`commit`", MUST_WORK, store.commit(&branch.id)).await?;
         Ok(branch)
@@ -346,7 +346,7 @@ where
 
 async fn expect_listed(
     store: &impl Store,
-    branch: &Branch,
+    branch: &TestBranch,
     expected: bool,
     otherwise: &str,
     cure: &'static str,

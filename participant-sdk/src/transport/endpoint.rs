@@ -23,20 +23,20 @@ pub(crate) const ADDRESSES_MAX: usize = 16;
 /// Files are read again for each connection. So a certificate or token is renewed by replacing its file.
 #[derive(Clone, Default)]
 pub struct Tls {
-    ca: Option<Source>,
-    identity: Option<(Source, Source)>,
-    token: Option<Source>,
+    ca: Option<TlsSource>,
+    identity: Option<(TlsSource, TlsSource)>,
+    token: Option<TlsSource>,
     domain: Option<String>,
 }
 
 /// Where a setting comes from.
 #[derive(Clone)]
-enum Source {
+enum TlsSource {
     Given(Vec<u8>),
     File(PathBuf),
 }
 
-impl Source {
+impl TlsSource {
     fn read(&self) -> Result<Cow<'_, [u8]>, ConnectError> {
         match self {
             Self::Given(bytes) => Ok(bytes.into()),
@@ -51,18 +51,18 @@ impl Tls {
     /// Trusts servers whose certificate was issued by one of these authorities (PEM). The system's own
     /// authorities are not trusted.
     pub fn new(ca_pem: impl Into<Vec<u8>>) -> Self {
-        Self { ca: Some(Source::Given(ca_pem.into())), ..Self::default() }
+        Self { ca: Some(TlsSource::Given(ca_pem.into())), ..Self::default() }
     }
 
     /// The same with the authorities in a file.
     pub fn file(ca_pem: impl Into<PathBuf>) -> Self {
-        Self { ca: Some(Source::File(ca_pem.into())), ..Self::default() }
+        Self { ca: Some(TlsSource::File(ca_pem.into())), ..Self::default() }
     }
 
     /// Presents this certificate (or chain) and its key, both in PEM, to coordinators that ask for one.
     #[must_use]
     pub fn identity(mut self, certificate_pem: impl Into<Vec<u8>>, key_pem: impl Into<Vec<u8>>) -> Self {
-        self.identity = Some((Source::Given(certificate_pem.into()), Source::Given(key_pem.into())));
+        self.identity = Some((TlsSource::Given(certificate_pem.into()), TlsSource::Given(key_pem.into())));
         self
     }
 
@@ -73,21 +73,21 @@ impl Tls {
         certificate_pem: impl Into<PathBuf>,
         key_pem: impl Into<PathBuf>,
     ) -> Self {
-        self.identity = Some((Source::File(certificate_pem.into()), Source::File(key_pem.into())));
+        self.identity = Some((TlsSource::File(certificate_pem.into()), TlsSource::File(key_pem.into())));
         self
     }
 
     /// Sends this token with each call. It counts instead of a certificate.
     #[must_use]
     pub fn token(mut self, token: impl Into<String>) -> Self {
-        self.token = Some(Source::Given(token.into().into_bytes()));
+        self.token = Some(TlsSource::Given(token.into().into_bytes()));
         self
     }
 
     /// The same with the token in a file.
     #[must_use]
     pub fn token_file(mut self, path: impl Into<PathBuf>) -> Self {
-        self.token = Some(Source::File(path.into()));
+        self.token = Some(TlsSource::File(path.into()));
         self
     }
 

@@ -4,7 +4,7 @@
 use pactum::observe::Observer;
 use pactum_proto::v1;
 use pactum_proto::v1::participant_message::Message as FromParticipant;
-use pactum_timers::sdk::{FITNESS_TRUSTED, RECHECK_INTERVAL, SESSION_CLOSE};
+use pactum_timers::sdk::{PROBE_TRUSTED, RECHECK_INTERVAL, SESSION_CLOSE};
 use tokio::time::sleep;
 
 use crate::participant::coordinator::{Coordinator, Stream};
@@ -71,10 +71,10 @@ async fn a_participant_that_has_failed_does_not_claim_to_leave() {
 async fn a_resource_that_no_longer_passes_its_check_is_reported_until_it_does() {
     let World { mut coordinator, mut stream, bank, participant: _participant } = World::simulated().await;
     bank.script(|script| script.check_fails = true);
-    sleep(FITNESS_TRUSTED.get()).await;
+    sleep(PROBE_TRUSTED.get()).await;
     // The first question starts the probes, and does not wait for one.
     coordinator.problems(&mut stream, "bank-a").await;
-    sleep(FITNESS_TRUSTED.get()).await;
+    sleep(PROBE_TRUSTED.get()).await;
 
     for _ in 0..2 {
         let problem = coordinator.problems(&mut stream, "bank-a").await.pop().unwrap();

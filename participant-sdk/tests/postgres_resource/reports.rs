@@ -6,7 +6,7 @@ use std::time::Duration;
 use pactum::{Participant, PostgresResource, Resource as _};
 use pactum_proto::v1;
 use pactum_test_kit::{Psql as _, postgres};
-use pactum_timers::sdk::{CHECK_TIMEOUT, FITNESS_TRUSTED, RECHECK_INTERVAL};
+use pactum_timers::sdk::{CHECK_TIMEOUT, PROBE_TRUSTED, RECHECK_INTERVAL};
 
 use crate::participant::OWNER;
 use crate::participant::coordinator::{Coordinator, Stream};
@@ -21,7 +21,7 @@ struct Attached {
 
 impl Attached {
     async fn start(resource: PostgresResource) -> Self {
-        FITNESS_TRUSTED.set(Duration::ZERO);
+        PROBE_TRUSTED.set(Duration::ZERO);
         RECHECK_INTERVAL.set(Duration::from_millis(50));
 
         let mut coordinator = Coordinator::start().await;

@@ -42,7 +42,7 @@ pub enum Execution {
     /// They are the same.
     Decided,
     /// Another one was decided. What became of that, if its database was asked.
-    Other(Option<Fate>),
+    Other(Option<ExecutionOutcome>),
     /// The commit does not name this branch.
     NotNamed,
     /// It is not known which one is prepared, or the record's evidence is of a later version.
@@ -51,7 +51,7 @@ pub enum Execution {
 
 /// What became of an execution, by the evidence of its database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Fate {
+pub enum ExecutionOutcome {
     /// It committed.
     Committed,
     /// It was rolled back.
@@ -134,7 +134,7 @@ pub enum Act {
 pub enum Refusal {
     /// Commit is decided for another execution, which has not committed as far as is known. This one may hold
     /// the only copy of the work.
-    OtherExecution(Option<Fate>),
+    OtherExecution(Option<ExecutionOutcome>),
     /// It is unknown whether the decided execution is the one that is prepared.
     ExecutionUnclear,
     /// Commit is decided without this execution: its work is done already, or was never part of it.
@@ -208,14 +208,18 @@ impl Known {
     pub fn verdict(self) -> Verdict {
         match self {
             Self::Commit(Execution::Decided) => Verdict::Commit,
-            Self::Commit(Execution::NotNamed | Execution::Other(None | Some(Fate::Committed)))
+            Self::Commit(
+                Execution::NotNamed | Execution::Other(None | Some(ExecutionOutcome::Committed)),
+            )
             | Self::Abort => Verdict::Abort,
             Self::Undecided(Owner::Alive) => Verdict::Owned,
             Self::Undecided(Owner::Silent | Owner::Ended) => Verdict::Orphan,
-            Self::Commit(Execution::Other(Some(Fate::Aborted | Fate::Unprovable)))
+            Self::Commit(Execution::Other(Some(
+                ExecutionOutcome::Aborted | ExecutionOutcome::Unprovable,
+            )))
             | Self::InDoubt
             | Self::Forgotten => Verdict::Quarantined,
-            Self::Commit(Execution::Other(Some(Fate::InProgress)) | Execution::Unclear)
+            Self::Commit(Execution::Other(Some(ExecutionOutcome::InProgress)) | Execution::Unclear)
             | Self::Unreadable
             | Self::NoAnswer
             | Self::OtherCluster => Verdict::Unknown,
@@ -236,10 +240,11 @@ impl Known {
         match self {
             Self::Commit(Execution::Decided) => Act::AsDecided(Decision::Commit),
             // No decision can mean it any more, or its work is done.
-            Self::Commit(Execution::NotNamed | Execution::Other(Some(Fate::Committed))) | Self::Abort => {
-                Act::AsDecided(Decision::Abort)
+            Self::Commit(Execution::NotNamed | Execution::Other(Some(ExecutionOutcome::Committed)))
+            | Self::Abort => Act::AsDecided(Decision::Abort),
+            Self::Commit(Execution::Other(execution_outcome)) => {
+                Act::Refused(Refusal::OtherExecution(execution_outcome))
             }
-            Self::Commit(Execution::Other(fate)) => Act::Refused(Refusal::OtherExecution(fate)),
             Self::Commit(Execution::Unclear) => Act::Refused(Refusal::ExecutionUnclear),
             Self::Undecided(_) if committed_before => Act::Refused(Refusal::CommittedBefore),
             Self::Undecided(Owner::Alive) if !close_owned => Act::Refused(Refusal::Owned),
@@ -257,11 +262,12 @@ impl Known {
         let by_hand = |outcome| Act::ByHand { end, outcome };
         let as_ended = if end == Decision::Commit { Committed } else { Aborted };
         match (self, end) {
-            (Self::Commit(Execution::Decided | Execution::Other(Some(Fate::Aborted))), Decision::Abort) => {
-                by_hand(Some(Aborted))
-            }
             (
-                Self::Commit(Execution::NotNamed | Execution::Other(Some(Fate::Committed))),
+                Self::Commit(Execution::Decided | Execution::Other(Some(ExecutionOutcome::Aborted))),
+                Decision::Abort,
+            ) => by_hand(Some(Aborted)),
+            (
+                Self::Commit(Execution::NotNamed | Execution::Other(Some(ExecutionOutcome::Committed))),
                 Decision::Commit,
             ) => Act::Refused(Refusal::NotDecided),
             // What became of the decided execution has to be known first.
@@ -270,7 +276,11 @@ impl Known {
             (
                 Self::Commit(
                     Execution::Unclear
-                    | Execution::Other(Some(Fate::Aborted | Fate::InProgress | Fate::Unprovable)),
+                    | Execution::Other(Some(
+                        ExecutionOutcome::Aborted
+                        | ExecutionOutcome::InProgress
+                        | ExecutionOutcome::Unprovable,
+                    )),
                 ),
                 _,
             ) => by_hand(Some(Hazard)),
@@ -281,7 +291,9 @@ impl Known {
             // It agrees with the decision, or becomes a closing.
             (
                 Self::Commit(
-                    Execution::Decided | Execution::NotNamed | Execution::Other(Some(Fate::Committed)),
+                    Execution::Decided
+                    | Execution::NotNamed
+                    | Execution::Other(Some(ExecutionOutcome::Committed)),
                 )
                 | Self::Abort
                 | Self::Undecided(_)

@@ -5,7 +5,7 @@ use pactum_proto::v1::problems_service_client::ProblemsServiceClient;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 
-use super::token::Token;
+use super::token::Authorization;
 use super::{Admin, Effect, MESSAGE_BYTES_MAX};
 use crate::failure::Failure;
 
@@ -27,7 +27,9 @@ impl Look {
 }
 
 impl Admin {
-    pub(crate) fn problems_client(&self) -> ProblemsServiceClient<InterceptedService<Channel, Token>> {
+    pub(crate) fn problems_client(
+        &self,
+    ) -> ProblemsServiceClient<InterceptedService<Channel, Authorization>> {
         ProblemsServiceClient::with_interceptor(self.channel.clone(), self.token.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
     }

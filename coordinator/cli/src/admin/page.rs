@@ -5,7 +5,7 @@ use http_body_util::{BodyExt as _, Limited};
 use tonic::transport::Channel;
 use tower::{BoxError, Service as _, ServiceExt as _};
 
-use super::token::Token;
+use super::token::Authorization;
 
 /// The largest page that is accepted. The metrics of a busy coordinator are smaller.
 const PAGE_BYTES_MAX: usize = 16 << 20;
@@ -13,7 +13,7 @@ const PAGE_BYTES_MAX: usize = 16 << 20;
 /// Reads a page, whatever its status is.
 pub(super) async fn get(
     mut channel: Channel,
-    token: &Token,
+    token: &Authorization,
     path: &str,
 ) -> Result<(StatusCode, String), BoxError> {
     let mut request = http::Request::get(path);

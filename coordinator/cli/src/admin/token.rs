@@ -19,15 +19,15 @@ const FILE_BYTES_MAX: usize = 4096;
 
 /// The value of the header `authorization`, if there is a token.
 #[derive(Clone)]
-pub(crate) struct Token(Option<MetadataValue<Ascii>>);
+pub(crate) struct Authorization(Option<MetadataValue<Ascii>>);
 
-impl fmt::Debug for Token {
+impl fmt::Debug for Authorization {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if self.0.is_some() { "Token(set)" } else { "Token(none)" })
     }
 }
 
-impl Token {
+impl Authorization {
     /// Reads the token from the file that the global options name, or else the server's own token if this user may.
     pub(super) fn of(global: &Global, server: &Uri) -> Result<Self, Failure> {
         let Some(path) = &global.token_file else {
@@ -63,7 +63,7 @@ impl Token {
     }
 }
 
-impl Token {
+impl Authorization {
     /// The header `authorization` for a plain HTTP request. It is marked as sensitive, so that it is not printed.
     pub(super) fn header(&self) -> Option<http::HeaderValue> {
         let mut value = http::HeaderValue::from_bytes(self.0.as_ref()?.as_bytes()).ok()?;
@@ -72,7 +72,7 @@ impl Token {
     }
 }
 
-impl Interceptor for Token {
+impl Interceptor for Authorization {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         if let Some(value) = &self.0 {
             request.metadata_mut().insert("authorization", value.clone());
@@ -111,7 +111,7 @@ mod tests {
 
     #[test]
     fn a_token_is_not_shown_by_debug() {
-        let token = Token(Some("Bearer secret".parse().unwrap()));
+        let token = Authorization(Some("Bearer secret".parse().unwrap()));
         assert!(!format!("{token:?}").contains("secret"));
     }
 }

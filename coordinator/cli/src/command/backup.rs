@@ -7,6 +7,7 @@ mod database;
 mod dump;
 mod folder;
 mod grants;
+mod location;
 mod mark;
 mod mysql;
 mod point;
@@ -21,7 +22,6 @@ mod settle;
 mod system;
 mod target;
 mod verify;
-mod whereabouts;
 
 use clap::Subcommand;
 use futures::FutureExt as _;

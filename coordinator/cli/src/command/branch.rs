@@ -33,13 +33,13 @@ use clap::{Args, Subcommand};
 use pactum_coordinator::config::LogUrl;
 use pactum_coordinator::decision_log::Access;
 use pactum_core::id::{Cluster, PreparedName};
-use pactum_core::verdict::{Execution, Fate};
+use pactum_core::verdict::{Execution, ExecutionOutcome};
 use pactum_core::vote::Evidence;
 use pactum_proto::error::ErrorCode;
 
 use self::database::Database;
 use self::finish::Planned;
-use self::log::{Log, LogAnswer};
+use self::log::{LogAnswer, LogReader};
 use self::plan::Known;
 use self::scan::Prepared;
 use crate::address;
@@ -107,7 +107,7 @@ pub(super) const PLACES: &str = "Keep passwords in files: --database-file, --log
 pub(super) struct Site {
     /// At least one.
     databases: Vec<Database>,
-    log: Log,
+    log: LogReader,
     log_url: Option<LogUrl>,
     cluster: Option<Cluster>,
 }
@@ -133,7 +133,7 @@ impl Places {
         for url in &urls {
             databases.push(Database::connect(url, global.timeout).await?);
         }
-        let log = Log::open(log_url.clone(), access).await?;
+        let log = LogReader::open(log_url.clone(), access).await?;
         let cluster = self.cluster.or_else(|| log.cluster().cloned());
         Ok(Site { databases, log, log_url, cluster })
     }
@@ -170,12 +170,13 @@ impl Site {
                 Ok(_) => {
                     // A marker row is committed together with the work. It is valid longer than the xid.
                     let database = &mut self.databases[branch.database];
-                    let fate = database.fate(&branch.name, decided).await;
-                    let mut fate = fate.map_err(|trouble| database.unreachable(&trouble))?;
-                    if fate == Fate::Unprovable && branch.marker == Some(true) {
-                        fate = Fate::Committed;
+                    let execution_outcome = database.execution_outcome(&branch.name, decided).await;
+                    let mut execution_outcome =
+                        execution_outcome.map_err(|trouble| database.unreachable(&trouble))?;
+                    if execution_outcome == ExecutionOutcome::Unprovable && branch.marker == Some(true) {
+                        execution_outcome = ExecutionOutcome::Committed;
                     }
-                    Some(Execution::Other(Some(fate)))
+                    Some(Execution::Other(Some(execution_outcome)))
                 }
                 Err(_) => None,
             },
@@ -195,15 +196,21 @@ impl Site {
     }
 
     /// How an execution has ended, according to the database that knows it. In any other, its anchor does not hold.
-    async fn fate(&mut self, name: &PreparedName, evidence: &Evidence) -> Result<Fate, Failure> {
+    async fn execution_outcome(
+        &mut self,
+        name: &PreparedName,
+        evidence: &Evidence,
+    ) -> Result<ExecutionOutcome, Failure> {
         for database in &mut self.databases {
-            let fate =
-                database.fate(name, evidence).await.map_err(|trouble| database.unreachable(&trouble))?;
-            if fate != Fate::Unprovable {
-                return Ok(fate);
+            let execution_outcome = database
+                .execution_outcome(name, evidence)
+                .await
+                .map_err(|trouble| database.unreachable(&trouble))?;
+            if execution_outcome != ExecutionOutcome::Unprovable {
+                return Ok(execution_outcome);
             }
         }
-        Ok(Fate::Unprovable)
+        Ok(ExecutionOutcome::Unprovable)
     }
 
     /// Adds the locks of the branches, and the sessions that wait for them. What cannot be read is left out.

@@ -18,13 +18,13 @@ use crate::output::Output;
 #[derive(Debug, Subcommand)]
 pub(crate) enum Ca {
     /// Create or renew the certificate of coordinators: server.pem and server.key
-    Server(Server),
+    Server(ServerCertificate),
     /// Create or renew the certificate of an application, a participant or an operator, and list its owner
     Client(Client),
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Server {
+pub(crate) struct ServerCertificate {
     /// Host names and addresses under which clients connect
     #[arg(required = true, value_name = "HOST", value_parser = host)]
     hosts: Vec<String>,
@@ -62,7 +62,7 @@ impl Ca {
     }
 }
 
-impl Server {
+impl ServerCertificate {
     fn run(self, output: &Output) -> Result<Exit, Failure> {
         let authority = open(&self.place.dir, output)?;
         let issued = authority.issue("server", &self.hosts, Of::Server)?;

@@ -11,7 +11,7 @@ use clap::{Args, ValueEnum};
 use pactum_coordinator::Expectations;
 use pactum_proto::v1;
 
-use self::form::{Level, Report};
+use self::form::{MonitorState, Report};
 use crate::admin::{Admin, Effect, Look};
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -98,13 +98,16 @@ impl Check {
         });
         let report = self.ask(global).await.unwrap_or_else(|failure| {
             let is_silent = matches!(failure.exit(), Exit::CannotConnect | Exit::Deadline);
-            Report::only(if is_silent { Level::Critical } else { Level::Unknown }, failure.sentence())
+            Report::only(
+                if is_silent { MonitorState::Critical } else { MonitorState::Unknown },
+                failure.sentence(),
+            )
         });
         let mut level = report.status;
         // The usual code of a failure would turn a critical result into a warning.
         if let Err(failure) = form::print(form, &report, output) {
             output.failure(&failure);
-            level = level.max(Level::Unknown);
+            level = level.max(MonitorState::Unknown);
         }
         Ok(level.exit())
     }
@@ -114,8 +117,8 @@ impl Check {
         if self.ready {
             let health = admin.health().await?;
             return Ok(match health.status.as_str() {
-                "ready" => Report::only(Level::Ok, "new transactions are accepted"),
-                _ => Report::only(Level::Critical, &health.reasons.join("; ")),
+                "ready" => Report::only(MonitorState::Ok, "new transactions are accepted"),
+                _ => Report::only(MonitorState::Critical, &health.reasons.join("; ")),
             });
         }
         let info = admin

@@ -3,18 +3,17 @@
 mod check;
 mod show;
 
-pub(crate) use show::running as running_settings;
-
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::serve::Settings;
+use super::serve::SettingOptions;
 use crate::config::Sources;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::global::Global;
 use crate::output::Output;
+pub(crate) use show::running as running_settings;
 
 /// Subcommands of `pactum config`.
 #[derive(Debug, Subcommand)]
@@ -41,7 +40,7 @@ pub(super) struct From {
     #[arg(long, env = "PACTUM_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
     #[command(flatten)]
-    settings: Settings,
+    settings: SettingOptions,
 }
 
 impl From {

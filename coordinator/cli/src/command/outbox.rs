@@ -28,7 +28,7 @@ pub(crate) enum OutboxCommand {
     /// Create the outbox, the inbox and their SQL functions in a database, if they are missing
     Install {
         #[command(flatten)]
-        database: Database,
+        database: DatabaseOptions,
         /// Only print the SQL, for a tool that migrates the database
         #[arg(long)]
         print: bool,
@@ -40,7 +40,7 @@ pub(crate) enum OutboxCommand {
     #[command(visible_alias = "ls")]
     List {
         #[command(flatten)]
-        database: Database,
+        database: DatabaseOptions,
         /// Only this destination
         #[arg(long, value_name = "NAME")]
         destination: Option<String>,
@@ -51,7 +51,7 @@ pub(crate) enum OutboxCommand {
     /// Send messages again now, also rejected ones
     Retry {
         #[command(flatten)]
-        database: Database,
+        database: DatabaseOptions,
         /// The ids of the messages
         #[arg(value_name = "ID", required_unless_present = "all")]
         ids: Vec<Uuid>,
@@ -67,7 +67,7 @@ pub(crate) enum OutboxCommand {
     /// They are kept with the reason in the table `pactum_participant.outbox_dropped`.
     Drop {
         #[command(flatten)]
-        database: Database,
+        database: DatabaseOptions,
         /// The ids of the messages
         #[arg(value_name = "ID", required = true)]
         ids: Vec<Uuid>,
@@ -82,7 +82,7 @@ pub(crate) enum OutboxCommand {
 
 /// Options that name the database with the outbox.
 #[derive(Debug, Args)]
-pub(crate) struct Database {
+pub(crate) struct DatabaseOptions {
     /// URL of the PostgreSQL database with the outbox
     #[arg(long, env = "PACTUM_DATABASE", value_name = "URL", hide_env_values = true)]
     database: Option<String>,
@@ -91,7 +91,7 @@ pub(crate) struct Database {
     pub(super) database_file: Option<PathBuf>,
 }
 
-impl Database {
+impl DatabaseOptions {
     pub(super) async fn connect(self, global: &Global) -> Result<PgPool, Failure> {
         let url = match address::of_database(self.database, self.database_file.as_deref())? {
             Some(DatabaseUrl::Postgres(url)) => url,
@@ -122,7 +122,7 @@ impl Database {
 
 impl OutboxCommand {
     pub(crate) async fn run(self, global: &Global, output: &Output) -> Result<Exit, Failure> {
-        let open = async |database: Database| database.connect(global).await.map(Outbox::new);
+        let open = async |database: DatabaseOptions| database.connect(global).await.map(Outbox::new);
         match self {
             Self::Install { print: true, keys, .. } => output
                 .text(if keys { idempotency::install_sql() } else { outbox::install_sql() })

@@ -24,9 +24,9 @@ pub(crate) enum ParticipantCommand {
     ///
     /// Use this before you stop a process or work on a database. `participant list` shows when no branch is open any
     /// more. A process that restarts takes new branches again.
-    Drain(turn::Turn),
+    Drain(turn::DrainOptions),
     /// Let participants take new branches again
-    Resume(turn::Turn),
+    Resume(turn::DrainOptions),
 }
 
 #[derive(Debug, Args)]

@@ -20,7 +20,7 @@ pub(crate) enum Problem {
     #[command(visible_alias = "ls")]
     List,
     /// Show one problem with its transactions
-    Show(Which),
+    Show(WhichProblem),
     /// Abort the undecided transactions of a problem
     Resolve(Risky),
     /// Retry the unfinished branches of a problem's transactions now
@@ -39,7 +39,7 @@ pub(crate) enum Problem {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Which {
+pub(crate) struct WhichProblem {
     /// The id, as in database_down:stock; or only the part after the colon, if it has one problem
     #[expect(clippy::doc_markdown, reason = "this is the text of --help")]
     id: String,
@@ -48,7 +48,7 @@ pub(crate) struct Which {
 #[derive(Debug, Args)]
 pub(crate) struct Retry {
     #[command(flatten)]
-    which: Which,
+    which: WhichProblem,
     #[command(flatten)]
     doing: Lightly,
     /// Has no effect, since this command never asks
@@ -60,7 +60,7 @@ pub(crate) struct Retry {
 #[derive(Debug, Args)]
 pub(crate) struct Risky {
     #[command(flatten)]
-    which: Which,
+    which: WhichProblem,
     #[command(flatten)]
     doing: Strictly,
 }
@@ -98,7 +98,7 @@ async fn list(admin: &Admin, output: &Output) -> Result<Exit, Failure> {
     Ok(Exit::Ok)
 }
 
-impl Which {
+impl WhichProblem {
     async fn show(self, admin: &Admin, output: &Output) -> Result<Exit, Failure> {
         let problems = problems(admin).await?;
         let found = self.among(&problems)?;

@@ -20,10 +20,10 @@ use pactum_coordinator::read_log_with_credentials;
 use pactum_relay::{Outbox, Progress, Relay};
 use serde_json::json;
 
-use self::sink::Target;
+use self::sink::SinkOptions;
 use super::gateway::{bind_tcp, connect};
 use super::log::Opened;
-use super::outbox::{Database, not_usable};
+use super::outbox::{DatabaseOptions, not_usable};
 use crate::address;
 use crate::config::Sources;
 use crate::exit::Exit;
@@ -45,12 +45,12 @@ use crate::service::{Signals, write_ready_file};
 )]
 pub(crate) struct RelayCommand {
     #[command(flatten)]
-    database: Database,
+    database: DatabaseOptions,
     /// Send the messages that were published with this destination
     #[arg(long, value_name = "NAME")]
     destination: String,
     #[command(flatten)]
-    target: Target,
+    target: SinkOptions,
     /// A coordinator of the transactions: `http://host:7600`. May be repeated
     #[arg(long, value_name = "URL", group = "when")]
     coordinator: Vec<String>,
@@ -96,7 +96,7 @@ impl RelayCommand {
                          the relay inside a Rust service"));
             }
             Some(url) => {
-                let log = Log::open(url, self.log_file).await?;
+                let log = RelayLog::open(url, self.log_file).await?;
                 (Relay::start(&log, &pool, destination, sink).await, Some(Arc::new(log)))
             }
             None if self.at_once => (Relay::start_at_once(&pool, destination, sink).await, None),
@@ -126,9 +126,9 @@ impl RelayCommand {
 }
 
 #[derive(Clone)]
-struct Log(Arc<dyn DecisionLog>);
+struct RelayLog(Arc<dyn DecisionLog>);
 
-impl Log {
+impl RelayLog {
     async fn open(url: LogUrl, log_file: Option<PathBuf>) -> Result<Self, Failure> {
         let credentials = Sources { log_file, ..Sources::default() }.log_credentials();
         Ok(Self(match credentials.filter(|_| url.reveal().starts_with("postgres")) {
@@ -140,7 +140,7 @@ impl Log {
     }
 }
 
-impl Progress for Log {
+impl Progress for RelayLog {
     fn cluster(&self) -> Option<Cluster> {
         Some(self.0.cluster().clone())
     }

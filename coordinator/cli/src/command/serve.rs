@@ -27,7 +27,7 @@ pub(crate) struct Serve {
     #[arg(long, env = "PACTUM_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
     #[command(flatten)]
-    settings: Settings,
+    settings: SettingOptions,
     /// File to which the bound addresses are written as JSON, once ready
     #[arg(long, env = "PACTUM_READY_FILE", value_name = "FILE")]
     ready_file: Option<PathBuf>,
@@ -37,7 +37,7 @@ pub(crate) struct Serve {
 
 /// Settings as options.
 #[derive(Debug, Args)]
-pub(crate) struct Settings {
+pub(crate) struct SettingOptions {
     #[arg(
         long,
         value_name = "URL",
@@ -102,7 +102,7 @@ impl Serve {
     }
 }
 
-impl Settings {
+impl SettingOptions {
     /// The sources of settings: these options, `file`, and the environment.
     pub(crate) fn sources(self, file: Option<PathBuf>, global: &Global) -> Result<Sources, Failure> {
         let (mut flags, mut options) = (self.others, BTreeMap::new());

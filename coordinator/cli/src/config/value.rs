@@ -39,7 +39,7 @@ impl Kind {
 
 /// Why a value cannot be used, and the correct format. It never contains a value that may be secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Problem {
+pub(crate) struct InvalidValue {
     pub(super) found: String,
     pub(super) form: String,
 }
@@ -92,7 +92,7 @@ pub(super) fn type_of(key: &str) -> &'static str {
 ///
 /// # Errors
 /// The value is wrong for this setting.
-pub(super) fn read(key: &str, given: &Value) -> Result<Value, Problem> {
+pub(super) fn read(key: &str, given: &Value) -> Result<Value, InvalidValue> {
     let kind = kind(key);
     let read = match (kind, given) {
         (Kind::List, Value::Array(items)) => items.iter().all(Value::is_string).then(|| given.clone()),
@@ -127,7 +127,7 @@ pub(super) fn read(key: &str, given: &Value) -> Result<Value, Problem> {
     Ok(read)
 }
 
-fn of_text(kind: Kind, text: &str) -> Result<Option<Value>, Problem> {
+fn of_text(kind: Kind, text: &str) -> Result<Option<Value>, InvalidValue> {
     Ok(match kind {
         Kind::Flag => flag(text).map(Value::from),
         Kind::Count => text.parse::<u64>().ok().map(Value::from),
@@ -160,12 +160,12 @@ pub(super) fn flag(text: &str) -> Option<bool> {
     }
 }
 
-fn problem(found: impl Into<String>, form: impl Into<String>) -> Problem {
-    Problem { found: found.into(), form: form.into() }
+fn problem(found: impl Into<String>, form: impl Into<String>) -> InvalidValue {
+    InvalidValue { found: found.into(), form: form.into() }
 }
 
 /// An address to listen on: an IP address, or `localhost`, with a port.
-pub(super) fn listen(text: &str) -> Result<SocketAddr, Problem> {
+pub(super) fn listen(text: &str) -> Result<SocketAddr, InvalidValue> {
     const USUAL_PORT: u16 = 7600;
     if let Ok(address) = text.parse() {
         return Ok(address);

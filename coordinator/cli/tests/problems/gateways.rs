@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use pactum_postgres_server::PostgresServer;
 use pactum_timers::coordinator::{FAILURES_SPAN, NOTES_PERIOD, REPORT_KEPT};
-use pactum_timers::sdk::FITNESS_TRUSTED;
+use pactum_timers::sdk::PROBE_TRUSTED;
 use rustix::process::Signal;
 
 use crate::certificates::certificates;
@@ -19,7 +19,7 @@ fn start(server: &PostgresServer, more: &[&str]) -> Running {
         (NOTES_PERIOD, Duration::from_millis(100)),
         (FAILURES_SPAN, short),
         (REPORT_KEPT, short),
-        (FITNESS_TRUSTED, short),
+        (PROBE_TRUSTED, short),
     ];
     Running::start(command.args(more).envs([pactum_timers::variable(&timers)]))
 }

@@ -21,14 +21,14 @@ use std::time::{Duration, SystemTime};
 use futures::StreamExt as _;
 use pactum_core::id::{Gid, Incarnation, TransactionId};
 use pactum_core::majority::{majority, together};
-use pactum_timers::majority::{COMPARE_SELDOM, COMPARE_SOON};
+use pactum_timers::majority::{COMPARE_RARELY, COMPARE_SOON};
 use tokio::time::Instant;
 
 use super::server::Servers;
 use super::{auditing, closing, copying, heuristics, recovering, surviving};
 use crate::postgres::PostgresLog;
 use crate::postgres::member::copies::Releases;
-use crate::postgres::member::healing::{History, Known, includes};
+use crate::postgres::member::healing::{History, KnownCoordinator, includes};
 use crate::{DecisionLog as _, DecisionLogError, FinishUpdate, LogView};
 
 /// How long a turn is. One coordinator alone may not reach all servers.
@@ -73,7 +73,7 @@ impl Healing {
         let Ok(mut last) = Arc::clone(&self.0).try_lock_owned() else { return };
         let is_open = last.failures > 0 || servers.lack_votes();
         let period =
-            if is_open { COMPARE_SOON.get() * 2_u32.pow(last.failures.min(8)) } else { COMPARE_SELDOM.get() };
+            if is_open { COMPARE_SOON.get() * 2_u32.pow(last.failures.min(8)) } else { COMPARE_RARELY.get() };
         if !servers.all().iter().all(|server| server.is_up())
             || !(last.is_over(period) || (last.is_over(COMPARE_SOON.get()) && servers.have_changed()))
         {
@@ -115,9 +115,9 @@ impl Plan {
             histories.iter().flat_map(|history| history.coordinators.keys()).copied().collect();
         let mut is_mixed = false;
         for incarnation in all {
-            let all: Vec<Option<&Known>> =
+            let all: Vec<Option<&KnownCoordinator>> =
                 histories.iter().map(|history| history.coordinators.get(&incarnation)).collect();
-            let places = |is: fn(&Known) -> bool| -> Vec<usize> {
+            let places = |is: fn(&KnownCoordinator) -> bool| -> Vec<usize> {
                 (0..servers).filter(|place| all[*place].is_some_and(is)).collect()
             };
             is_mixed |= !places(|known| known.live && !known.knows_voters).is_empty();
@@ -293,7 +293,8 @@ impl Group<'_> {
     /// Whether nothing has happened to a voter since it bound its vote.
     fn still_votes(&self, now: &History, place: usize, which: &[Incarnation]) -> bool {
         let all = self.all();
-        let is_bound = |known: &Known| known.votes && all.iter().all(|server| known.voters.contains(server));
+        let is_bound =
+            |known: &KnownCoordinator| known.votes && all.iter().all(|server| known.voters.contains(server));
         let votes = |incarnation| now.coordinators.get(incarnation).is_some_and(is_bound);
         now.identity == self.histories[place].identity && which.iter().all(votes)
     }
@@ -327,16 +328,21 @@ mod tests {
     }
 
     /// What a server knows of a coordinator.
-    fn known(letter: char) -> Option<Known> {
-        let ended =
-            Known { live: false, recovered: true, votes: true, knows_voters: true, voters: Vec::new() };
+    fn known(letter: char) -> Option<KnownCoordinator> {
+        let ended = KnownCoordinator {
+            live: false,
+            recovered: true,
+            votes: true,
+            knows_voters: true,
+            voters: Vec::new(),
+        };
         match letter {
             'v' => Some(ended),
-            'u' => Some(Known { recovered: false, ..ended }),
-            'd' => Some(Known { votes: false, ..ended }),
-            'L' => Some(Known { live: true, recovered: false, ..ended }),
-            'O' => Some(Known { live: true, recovered: false, knows_voters: false, ..ended }),
-            'b' => Some(Known { voters: vec!["0".into(), "1".into(), "another".into()], ..ended }),
+            'u' => Some(KnownCoordinator { recovered: false, ..ended }),
+            'd' => Some(KnownCoordinator { votes: false, ..ended }),
+            'L' => Some(KnownCoordinator { live: true, recovered: false, ..ended }),
+            'O' => Some(KnownCoordinator { live: true, recovered: false, knows_voters: false, ..ended }),
+            'b' => Some(KnownCoordinator { voters: vec!["0".into(), "1".into(), "another".into()], ..ended }),
             _ => None,
         }
     }

@@ -14,13 +14,13 @@ pub(super) const AGAIN: &str = "the server did not answer a moment ago";
 
 /// See the module's documentation.
 #[derive(Debug)]
-pub(super) struct Health(Mutex<State>);
+pub(super) struct Health(Mutex<ServerHealth>);
 
 /// A problem, and since when there is one.
 type Problem = (SystemTime, String);
 
 #[derive(Debug, Default)]
-struct State {
+struct ServerHealth {
     /// Set until it has answered or failed for the first time.
     unheard: Option<SystemTime>,
     /// Set if the last question failed.
@@ -36,7 +36,7 @@ struct State {
     without_past: u64,
 }
 
-impl State {
+impl ServerHealth {
     fn takes_writes(&self) -> bool {
         self.failing == 0 && self.full_at.is_none_or(|at| at.elapsed() >= FULL_FOR.get())
     }
@@ -52,10 +52,10 @@ fn update(problem: &mut Option<Problem>, why: &str) {
 
 impl Health {
     pub(super) fn new() -> Self {
-        Self(Mutex::new(State { unheard: Some(SystemTime::now()), ..State::default() }))
+        Self(Mutex::new(ServerHealth { unheard: Some(SystemTime::now()), ..ServerHealth::default() }))
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, ServerHealth> {
         self.0.lock()
     }
 

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use pactum_core::id::{BranchId, Gid};
 use pactum_core::outcome::{Decision, HeuristicOutcome};
 
-use super::State;
+use super::MemoryTables;
 use crate::audit::{UNENDED_MAX, now_microseconds};
 use crate::{
     AuditDraft, AuditEntry, AuditKind, AuditPage, CLEARED_MAX, HeuristicRecord, StoredHeuristic, whole_gids,
@@ -13,24 +13,24 @@ use crate::{
 
 /// A stored heuristic outcome.
 #[derive(Debug)]
-pub(super) struct Kept {
+pub(super) struct HeuristicRow {
     pub(super) record: HeuristicRecord,
     /// The time of the first report.
     recorded_at: SystemTime,
 }
 
-impl State {
+impl MemoryTables {
     pub(super) fn record_heuristics(&mut self, heuristics: &[HeuristicRecord]) {
         let recorded_at = SystemTime::now();
         for record in heuristics {
             let key = (record.id.gid, record.branch.id);
             let kept = self.heuristics.entry(key);
             kept.and_modify(|kept| kept.record.outcome = record.outcome)
-                .or_insert_with(|| Kept { record: record.clone(), recorded_at });
+                .or_insert_with(|| HeuristicRow { record: record.clone(), recorded_at });
         }
     }
 
-    pub(super) fn heuristics_of(&self, gid: Gid) -> impl Iterator<Item = (&(Gid, BranchId), &Kept)> {
+    pub(super) fn heuristics_of(&self, gid: Gid) -> impl Iterator<Item = (&(Gid, BranchId), &HeuristicRow)> {
         self.heuristics.range((gid, BranchId::new(0))..=(gid, BranchId::new(u64::MAX)))
     }
 

@@ -9,7 +9,7 @@ use std::time::SystemTime;
 use pactum_core::id::{Cluster, Gid, Incarnation};
 use pactum_core::proof::History;
 
-use super::{MemoryLog, Run, State};
+use super::{MemoryLog, MemoryTables, Run};
 use crate::history::Stored;
 use crate::status::EVENTS_MAX;
 use crate::{IncarnationStatus, LogEvent, LogEventKind, LogStatus, Release};
@@ -72,7 +72,7 @@ impl MemoryLog {
     }
 }
 
-impl State {
+impl MemoryTables {
     pub(super) fn is_doubted(&self, owner: Incarnation) -> bool {
         self.incarnations.get(&owner).map_or(self.past.absent_doubted, |run| run.doubted)
     }

@@ -12,7 +12,7 @@ use pactum_core::id::Incarnation;
 use pactum_core::outcome::ProposalResult;
 
 use super::connections::control::Control;
-use super::connections::session::Server;
+use super::connections::session::ServerState;
 use super::member::has_code;
 use super::writer::{Detached, PostgresWriter};
 use crate::causes::chain;
@@ -32,7 +32,10 @@ pub(super) struct BorrowingWriter {
 impl BorrowingWriter {
     /// Opens a writer, and tests that the log accepts writes. The test uses a new connection if the server has room for one,
     /// because the server's settings are checked only when a connection is opened.
-    pub(super) async fn open(server: &Arc<Server>, forced: &Arc<Control>) -> Result<Self, DecisionLogError> {
+    pub(super) async fn open(
+        server: &Arc<ServerState>,
+        forced: &Arc<Control>,
+    ) -> Result<Self, DecisionLogError> {
         let needs_check =
             || server.is_short.load(Ordering::Relaxed) || server.is_pooled.load(Ordering::Relaxed);
         let session = match forced.connect().await {

@@ -9,16 +9,16 @@ use sqlx::postgres::PgRow;
 use uuid::Uuid;
 
 use super::connections::answer::SessionError;
-use super::connections::session::{Server, Session};
+use super::connections::session::{ServerState, Session};
 use super::history::doubt;
-use super::rows::get;
-use super::{rows, sql};
+use super::rows::{self, get};
+use super::sql;
 use crate::{DecisionLogError, IncarnationView, LogView};
 
 /// See [`DecisionLog::heartbeat`](super::DecisionLog::heartbeat). Also returns the log's [place](pactum_guards::place).
 pub(super) async fn beat(
     session: &mut Session,
-    server: Arc<Server>,
+    server: Arc<ServerState>,
     incarnation: Incarnation,
 ) -> Result<(LogView, String), DecisionLogError> {
     let mut found = read_beat(session, incarnation).await?;

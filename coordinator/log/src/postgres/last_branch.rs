@@ -17,13 +17,17 @@ use pactum_core::id::TransactionId;
 use pactum_core::outcome::ProposalResult;
 use pactum_guards::last_branch::{Arguments, Insert, LastBranch, LastBranches};
 
-use super::connections::session::Server;
+use super::connections::session::ServerState;
 use super::writer::written;
 use crate::Proposal;
 use crate::codec::DecisionColumns;
 
 /// See [`DecisionLog::write_in_branch`](crate::DecisionLog::write_in_branch).
-pub(super) async fn write(server: &Server, branches: &LastBranches, proposal: &Proposal) -> ProposalResult {
+pub(super) async fn write(
+    server: &ServerState,
+    branches: &LastBranches,
+    proposal: &Proposal,
+) -> ProposalResult {
     let id = proposal.record.id;
     let branch = proposal.record.last_branch().and_then(|last| branches.take(id, last.branch.id));
     let (Some(branch), Ok(columns)) = (branch, DecisionColumns::of(proposal)) else {
@@ -44,7 +48,7 @@ pub(super) async fn write(server: &Server, branches: &LastBranches, proposal: &P
 }
 
 async fn commit(
-    server: &Server,
+    server: &ServerState,
     id: TransactionId,
     branch: Box<dyn LastBranch>,
     insert: Insert,

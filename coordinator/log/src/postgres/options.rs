@@ -66,12 +66,6 @@ impl PostgresLogOptions {
         Self { seat: Some(Arc::clone(seat)), ..self }
     }
 
-    /// The name of the connections in `pg_stat_activity`.
-    #[must_use]
-    pub fn with_application_name(self, name: &str) -> Self {
-        Self { hosts: self.hosts.called(name), ..self }
-    }
-
     /// The longest wait for the answer to a statement. After it the outcome is unknown and the connection is closed.
     /// The server's own limits are set to two thirds of it for a statement and one third for a lock. A shorter limit
     /// detects a hung server sooner. If it is too short, a slow disk or standby causes unknown outcomes, each of which

@@ -90,8 +90,8 @@ impl Source {
         sqlx::query(END_ALL).bind(now()).execute(&mut self.connection).await.map(drop).map_err(database)
     }
 
-    pub(crate) fn pages(&mut self, table: &Table) -> Pages<'_> {
-        Pages(Some(sqlx::query_scalar(table.read).fetch(&mut self.connection)))
+    pub(crate) fn pages(&mut self, table: &Table) -> TableRows<'_> {
+        TableRows(Some(sqlx::query_scalar(table.read).fetch(&mut self.connection)))
     }
 
     /// Writes or replaces the seal. Durable on return.
@@ -129,9 +129,9 @@ impl Source {
 }
 
 /// The rows of one table. `None` after the last.
-pub(crate) struct Pages<'a>(Option<BoxStream<'a, Result<String, sqlx::Error>>>);
+pub(crate) struct TableRows<'a>(Option<BoxStream<'a, Result<String, sqlx::Error>>>);
 
-impl Pages<'_> {
+impl TableRows<'_> {
     /// The next rows, as a JSON array.
     pub(crate) async fn next(&mut self) -> Result<Option<String>, DecisionLogError> {
         let mut page = String::new();

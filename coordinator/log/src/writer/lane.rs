@@ -8,10 +8,9 @@ use pactum_core::outcome::ProposalResult;
 use pactum_core::time::RetryDelay;
 use pactum_guards::panics::keep_running;
 use pactum_timers::log::IDLE_CHECK;
-
 use tokio::time::Instant;
 
-use super::Shared;
+use super::WriterState;
 use crate::DecisionWriter;
 use crate::causes::chain;
 
@@ -20,11 +19,11 @@ pub(crate) const RECONNECT: RetryDelay =
     RetryDelay { first: Duration::from_millis(50), cap: Duration::from_secs(2) };
 
 /// Runs a lane, and restarts it after a panic. Its batch was answered when it was dropped.
-pub(super) async fn supervise(shared: Arc<Shared>) {
+pub(super) async fn supervise(shared: Arc<WriterState>) {
     keep_running("a lane of the log writer", || run(Arc::clone(&shared))).await;
 }
 
-async fn run(shared: Arc<Shared>) {
+async fn run(shared: Arc<WriterState>) {
     let mut attempt = 0;
     loop {
         match shared.log.open_writer().await {
@@ -62,10 +61,10 @@ async fn run(shared: Arc<Shared>) {
 }
 
 /// Counts a lane as connected until it is dropped, even by a panic.
-struct Up<'a>(&'a Shared);
+struct Up<'a>(&'a WriterState);
 
 impl<'a> Up<'a> {
-    fn new(shared: &'a Shared) -> Self {
+    fn new(shared: &'a WriterState) -> Self {
         shared.is_up();
         Self(shared)
     }
@@ -89,7 +88,7 @@ enum Served {
 }
 
 /// Writes batches until the connection is spent, or the queue is closed and empty.
-async fn serve(shared: &Shared, mut writer: Box<dyn DecisionWriter>) -> Served {
+async fn serve(shared: &WriterState, mut writer: Box<dyn DecisionWriter>) -> Served {
     let config = &shared.config;
     let mut of_use = false;
     loop {
@@ -135,7 +134,7 @@ async fn serve(shared: &Shared, mut writer: Box<dyn DecisionWriter>) -> Served {
 
 /// Why a writer is spent. If the log refuses writes, it is marked as unavailable at once, since the other lanes would
 /// fail too.
-fn problem(shared: &Shared, writer: &dyn DecisionWriter) -> Option<String> {
+fn problem(shared: &WriterState, writer: &dyn DecisionWriter) -> Option<String> {
     let problem = writer.problem()?;
     if problem.refuses_writes {
         shared.is_refusing();

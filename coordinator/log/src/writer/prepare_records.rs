@@ -16,7 +16,7 @@ use pactum_guards::panics::keep_running;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::Shared;
+use super::WriterState;
 use crate::UndecidedRecord;
 
 /// The pause between two rounds. Records gather meanwhile, and those of decided transactions are removed.
@@ -30,7 +30,7 @@ const IDLE_ROWS: u64 = 256;
 
 /// The records that wait, and the gids of those that were written.
 pub(crate) struct PrepareRecords {
-    state: Mutex<State>,
+    state: Mutex<PendingRecords>,
     changed: Notify,
     closed: AtomicBool,
     capacity: usize,
@@ -38,7 +38,7 @@ pub(crate) struct PrepareRecords {
 }
 
 #[derive(Default)]
-struct State {
+struct PendingRecords {
     add: BTreeMap<Gid, UndecidedRecord>,
     remove: BTreeSet<Gid>,
     /// Records that may be in the log, and must be deleted there when they are no longer needed.
@@ -110,11 +110,11 @@ impl PrepareRecords {
 }
 
 /// Writes the changes until the writer is closed. The last round deletes records of decided transactions.
-pub(super) async fn run(shared: Arc<Shared>) {
+pub(super) async fn run(shared: Arc<WriterState>) {
     keep_running("the writer of prepare records", || write_rounds(&shared)).await;
 }
 
-async fn write_rounds(shared: &Shared) {
+async fn write_rounds(shared: &WriterState) {
     let records = &shared.prepare_records;
     let mut credit = Credit::default();
     loop {

@@ -41,7 +41,7 @@ impl Submission {
 }
 
 pub(super) struct Queue {
-    state: Mutex<State>,
+    state: Mutex<QueueState>,
     capacity: usize,
     /// Wakes a lane.
     work: Notify,
@@ -50,7 +50,7 @@ pub(super) struct Queue {
 }
 
 #[derive(Default)]
-struct State {
+struct QueueState {
     waiting: VecDeque<Submission>,
     closed: bool,
 }
@@ -161,7 +161,7 @@ impl Batch {
     }
 }
 
-impl State {
+impl QueueState {
     /// Takes proposals for one statement: in order, and of one incarnation.
     fn take(&mut self, rows: usize, bytes: usize) -> Option<Batch> {
         let incarnation = self.waiting.front()?.incarnation;

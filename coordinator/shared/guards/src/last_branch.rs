@@ -122,10 +122,10 @@ pub trait LastBranch: Send {
 
 /// The last branches of one process. Clones share them.
 #[derive(Clone, Default)]
-pub struct LastBranches(Arc<Mutex<State>>);
+pub struct LastBranches(Arc<Mutex<LastBranchesState>>);
 
 #[derive(Default)]
-struct State {
+struct LastBranchesState {
     /// Whose transactions may have a last branch, and the [`place`] of the log.
     log: Option<(Incarnation, String)>,
     /// `None` while it is reserved.
@@ -134,7 +134,7 @@ struct State {
     allowed: HashMap<TransactionId, Vec<BranchId>>,
 }
 
-impl State {
+impl LastBranchesState {
     fn fits(&self, id: TransactionId, place: &str) -> bool {
         self.log.as_ref().is_some_and(|(owner, log)| *owner == id.incarnation && log == place)
     }
@@ -214,7 +214,7 @@ impl LastBranches {
         Some(state.offers.remove(&id)??.branch)
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, LastBranchesState> {
         self.0.lock()
     }
 }

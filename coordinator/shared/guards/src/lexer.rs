@@ -105,7 +105,7 @@ const HEAD_MAX: usize = 4;
 const KEPT_MAX: usize = 256;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum State {
+enum LexerState {
     #[default]
     Blank,
     Word,
@@ -136,7 +136,7 @@ enum State {
 #[derive(Debug, Default)]
 pub struct Lexer {
     syntax: Syntax,
-    state: State,
+    state: LexerState,
     is_second_byte: bool,
     /// The word, name or tag that is being read.
     token: Vec<u8>,
@@ -206,45 +206,55 @@ impl Lexer {
 
     fn take(&mut self, byte: u8) {
         self.state = match (self.state, byte) {
-            (State::Word, _) if begins_word(byte) || matches!(byte, b'0'..=b'9' | b'$') => {
+            (LexerState::Word, _) if begins_word(byte) || matches!(byte, b'0'..=b'9' | b'$') => {
                 self.keep(byte.to_ascii_lowercase(), NAME_MAX);
-                State::Word
+                LexerState::Word
             }
-            (State::Word, b'\'') if self.token == b"e" => self.begin_text(true),
-            (State::Sign(b'-'), b'-') => State::LineComment,
-            (State::Sign(b'/'), b'*') => {
+            (LexerState::Word, b'\'') if self.token == b"e" => self.begin_text(true),
+            (LexerState::Sign(b'-'), b'-') => LexerState::LineComment,
+            (LexerState::Sign(b'/'), b'*') => {
                 self.after_text = None;
-                State::Comment { depth: 1, last: 0 }
+                LexerState::Comment { depth: 1, last: 0 }
             }
-            (State::Comment { depth: 1, last: b'*' }, b'/') => State::Blank,
-            (State::Comment { depth, last: b'*' }, b'/') => State::Comment { depth: depth - 1, last: 0 },
-            (State::Comment { depth, last: b'/' }, b'*') => State::Comment { depth: depth + 1, last: 0 },
-            (State::Comment { depth, .. }, _) => State::Comment { depth, last: byte },
-            (State::QuotedName { may_end: false }, b'"') => State::QuotedName { may_end: true },
-            (State::QuotedName { may_end: false }, _) | (State::QuotedName { .. }, b'"') => {
+            (LexerState::Comment { depth: 1, last: b'*' }, b'/') => LexerState::Blank,
+            (LexerState::Comment { depth, last: b'*' }, b'/') => {
+                LexerState::Comment { depth: depth - 1, last: 0 }
+            }
+            (LexerState::Comment { depth, last: b'/' }, b'*') => {
+                LexerState::Comment { depth: depth + 1, last: 0 }
+            }
+            (LexerState::Comment { depth, .. }, _) => LexerState::Comment { depth, last: byte },
+            (LexerState::QuotedName { may_end: false }, b'"') => LexerState::QuotedName { may_end: true },
+            (LexerState::QuotedName { may_end: false }, _) | (LexerState::QuotedName { .. }, b'"') => {
                 self.keep(byte, NAME_MAX + 1);
-                State::QuotedName { may_end: false }
+                LexerState::QuotedName { may_end: false }
             }
-            (State::Text { escapes }, b'\'') => {
+            (LexerState::Text { escapes }, b'\'') => {
                 (self.after_text, self.has_line_break) = (Some((escapes, true)), false);
-                State::Blank
+                LexerState::Blank
             }
-            (State::Text { escapes: true }, b'\\') => State::Escape,
-            (State::Escape, _) => State::Text { escapes: true },
-            (State::Tag, b'$') => {
+            (LexerState::Text { escapes: true }, b'\\') => LexerState::Escape,
+            (LexerState::Escape, _) => LexerState::Text { escapes: true },
+            (LexerState::Tag, b'$') => {
                 self.token.push(byte);
-                State::Quoted { matched: 0 }
+                LexerState::Quoted { matched: 0 }
             }
-            (State::Tag, _) if begins_word(byte) || byte.is_ascii_digit() && self.token.len() > 1 => {
+            (LexerState::Tag, _) if begins_word(byte) || byte.is_ascii_digit() && self.token.len() > 1 => {
                 if !self.keep(byte, KEPT_MAX) {
                     self.reading.ending.get_or_insert("a text with so long a tag between dollar signs");
                 }
-                State::Tag
+                LexerState::Tag
             }
-            (State::Quoted { matched }, _) => self.match_tag(matched, byte),
-            (State::Blank, _) | (State::LineComment, b'\n' | b'\r') => self.begin_token(byte),
-            (state @ (State::LineComment | State::Text { .. }), _) => state,
-            (State::Word | State::Sign(_) | State::QuotedName { may_end: true } | State::Tag, _) => {
+            (LexerState::Quoted { matched }, _) => self.match_tag(matched, byte),
+            (LexerState::Blank, _) | (LexerState::LineComment, b'\n' | b'\r') => self.begin_token(byte),
+            (state @ (LexerState::LineComment | LexerState::Text { .. }), _) => state,
+            (
+                LexerState::Word
+                | LexerState::Sign(_)
+                | LexerState::QuotedName { may_end: true }
+                | LexerState::Tag,
+                _,
+            ) => {
                 self.end_token();
                 self.begin_token(byte)
             }
@@ -257,23 +267,23 @@ impl Lexer {
         has_room
     }
 
-    fn match_tag(&mut self, matched: usize, byte: u8) -> State {
+    fn match_tag(&mut self, matched: usize, byte: u8) -> LexerState {
         let matched = if self.token[matched] == byte { matched + 1 } else { usize::from(byte == b'$') };
         if matched < self.token.len() {
-            return State::Quoted { matched };
+            return LexerState::Quoted { matched };
         }
         self.end_token();
-        State::Blank
+        LexerState::Blank
     }
 
-    fn begin_text(&mut self, escapes: bool) -> State {
+    fn begin_text(&mut self, escapes: bool) -> LexerState {
         self.token.clear();
         self.token.push(b'\'');
         self.end_token();
-        State::Text { escapes }
+        LexerState::Text { escapes }
     }
 
-    fn begin_token(&mut self, byte: u8) -> State {
+    fn begin_token(&mut self, byte: u8) -> LexerState {
         self.has_line_break |= matches!(byte, b'\n' | b'\r');
         let after_text = self.after_text;
         if let Some((_, continues)) = &mut self.after_text {
@@ -283,19 +293,19 @@ impl Lexer {
         self.token.push(byte);
         match (byte, after_text) {
             (b' ' | b'\t'..=b'\r', _) => {}
-            (b'\'', Some((escapes, true))) => return State::Text { escapes },
+            (b'\'', Some((escapes, true))) => return LexerState::Text { escapes },
             (b'\'', _) => return self.begin_text(self.syntax.always_escapes),
-            (b'-' | b'/', _) => return State::Sign(byte),
-            (b'"', _) => return State::QuotedName { may_end: false },
-            (b'$', _) => return State::Tag,
+            (b'-' | b'/', _) => return LexerState::Sign(byte),
+            (b'"', _) => return LexerState::QuotedName { may_end: false },
+            (b'$', _) => return LexerState::Tag,
             (b';', _) => self.end_statement(),
             _ if begins_word(byte) => {
                 self.token.make_ascii_lowercase();
-                return State::Word;
+                return LexerState::Word;
             }
             _ => self.end_token(),
         }
-        State::Blank
+        LexerState::Blank
     }
 
     fn end_token(&mut self) {

@@ -50,7 +50,7 @@ timers! {
     COMPARE_SOON = Duration::from_secs(2);
 
     /// The same while all is well. A server that was away is looked at when it is back.
-    COMPARE_SELDOM = Duration::from_mins(1);
+    COMPARE_RARELY = Duration::from_mins(1);
 
     /// How long a coordinator with another set of servers must be silent to count as stopped. The same as the default lease.
     STRANGER_SILENT = Duration::from_secs(3);

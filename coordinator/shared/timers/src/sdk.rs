@@ -126,7 +126,7 @@ timers! {
     RECHECK_INTERVAL = Duration::from_secs(1);
 
     /// The pause after a probe that has passed. Its proof lasts twice as long.
-    FITNESS_TRUSTED = Duration::from_secs(15);
+    PROBE_TRUSTED = Duration::from_secs(15);
 
 
     /// Waiting messages need an operator once their destination has had no relay for so long. A restart takes less.
@@ -245,7 +245,7 @@ timers! {
     SESSION_HOLD_MAX = Duration::from_secs(1);
 
     /// After a branch could not be the last one, its permit to try is kept for this long. Each try costs a round trip.
-    UNFIT_PAUSE = Duration::from_secs(10);
+    UNHEALTHY_PAUSE = Duration::from_secs(10);
 
     /// How long a branch tries again while the server has no room for it. It votes no then, since the prepared branches may
     /// be waiting for it.

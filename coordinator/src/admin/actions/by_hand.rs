@@ -22,10 +22,10 @@ const PAGE: u32 = 1000;
 
 /// What the audit has said so far.
 #[derive(Debug, Default)]
-pub(crate) struct ByHand(Mutex<Read>);
+pub(crate) struct ByHand(Mutex<AuditProgress>);
 
 #[derive(Debug, Default)]
-struct Read {
+struct AuditProgress {
     newest: Option<u64>,
     committed: BTreeSet<(Gid, BranchId)>,
     rolled_back: BTreeSet<(Gid, BranchId)>,

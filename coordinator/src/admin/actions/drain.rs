@@ -13,7 +13,7 @@ use pactum_timers::coordinator::DRAIN_HEARD;
 use super::super::Admin;
 use super::plan::{Work, count};
 use super::state::{ParticipantState, ParticipantsState};
-use super::{End, Proposal, Refusal};
+use super::{ActionRefusal, End, Proposal};
 use crate::registry::session::Session;
 
 /// Interval of the checks whether they have.
@@ -55,7 +55,7 @@ impl Admin {
         let told = self.examiner.set_draining(resource, instance, draining);
         if told == 0 {
             let message = format!("no participant of {resource} is attached to this coordinator any more");
-            return End::Refused(Refusal::new(ErrorCode::ParticipantSilent, message));
+            return End::Refused(ActionRefusal::new(ErrorCode::ParticipantSilent, message));
         }
         let heard = async {
             while self.meant(resource, instance).iter().any(|session| session.is_draining() != draining) {

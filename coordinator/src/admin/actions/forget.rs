@@ -8,9 +8,9 @@ use pactum_core::outcome::HeuristicOutcome;
 use pactum_proto::error::ErrorCode;
 
 use super::super::Admin;
-use super::gather::{Owner, Presence, Subject, Verdict, log_failed};
+use super::gather::{Owner, SeenPresence, Subject, Verdict, log_failed};
 use super::plan::{Work, count, in_database, named};
-use super::{End, Proposal, Refusal};
+use super::{ActionRefusal, End, Proposal};
 
 /// What a forget would do.
 pub(super) fn propose(subject: &Subject) -> Proposal {
@@ -33,10 +33,10 @@ pub(super) fn propose(subject: &Subject) -> Proposal {
             .iter()
             .any(|record| record.branch.id == seen.branch.id && record.outcome == HeuristicOutcome::Hazard);
         let gone = match &seen.presence {
-            Presence::Committed | Presence::Aborted => true,
+            SeenPresence::Committed | SeenPresence::Aborted => true,
             // Many resources cannot tell how a branch has ended. That it has ended is enough here.
-            Presence::Unknown => told || seen.is_unlisted,
-            Presence::Silent(_) | Presence::Open | Presence::Prepared(_) => false,
+            SeenPresence::Unknown => told || seen.is_unlisted,
+            SeenPresence::Silent(_) | SeenPresence::Open | SeenPresence::Prepared(_) => false,
         };
         if !gone {
             return refused(format!("{} may be prepared: {}", named(seen), in_database(seen)));
@@ -63,7 +63,7 @@ impl Admin {
             }
             Err(error) => {
                 let why = log_failed(&error).to_string();
-                End::Failed(Refusal::new(
+                End::Failed(ActionRefusal::new(
                     ErrorCode::LogUnavailable,
                     format!("it is not known whether they were forgotten: {why}"),
                 ))

@@ -11,9 +11,9 @@ use pactum_proto::v1::BranchPresence;
 use serde_json::Value;
 
 use super::super::Admin;
-use super::gather::{Seen, Subject, Verdict, log_failed};
+use super::gather::{SeenBranch, Subject, Verdict, log_failed};
 use super::given::Act;
-use super::state::{State, TransactionState};
+use super::state::{PlannedState, TransactionState};
 use crate::decision_log::{AuditDraft, AuditEntry, AuditKind, DecisionLogError, HeuristicRecord};
 use crate::error::ServiceError;
 use crate::wire;
@@ -96,19 +96,21 @@ impl Admin {
             "retry" | "resolve" | "forget" | "unblock" | "overrule-commit" | "overrule-rollback" => {
                 let at = branch.as_ref().map(|(resource, _)| resource);
                 let subject = self.subject_if_known(gid, at).await?;
-                let result = match branch.as_ref().and_then(|(at, id)| ByHand::read(gid, at, *id, before)) {
-                    Some(mut by_hand) if act.starts_with("overrule") => {
-                        let known = subject.as_ref().and_then(|known| known.branches.get(&by_hand.branch.id));
-                        if let Some(Seen { branch, .. }) = known {
-                            by_hand.branch = branch.clone();
+                let result =
+                    match branch.as_ref().and_then(|(at, id)| BranchByHand::read(gid, at, *id, before)) {
+                        Some(mut by_hand) if act.starts_with("overrule") => {
+                            let known =
+                                subject.as_ref().and_then(|known| known.branches.get(&by_hand.branch.id));
+                            if let Some(SeenBranch { branch, .. }) = known {
+                                by_hand.branch = branch.clone();
+                            }
+                            self.branch_result(act == "overrule-commit", by_hand).await?
                         }
-                        self.branch_result(act == "overrule-commit", by_hand).await?
-                    }
-                    Some(_) | None => result_of(act, subject.as_ref()),
-                };
+                        Some(_) | None => result_of(act, subject.as_ref()),
+                    };
                 // Read again, because an outcome may just have been stored.
                 let after = match self.subject_if_known(gid, at).await? {
-                    Some(subject) => State::Transaction(TransactionState::from(&subject)).json(),
+                    Some(subject) => PlannedState::Transaction(TransactionState::from(&subject)).json(),
                     None => "{}".to_owned(),
                 };
                 Ok(Now { after, result })
@@ -121,7 +123,7 @@ impl Admin {
                     None if state.doubted.is_empty() && !state.absent_doubted => "nothing is in doubt",
                     None => "some are still in doubt",
                 };
-                Ok(Now { after: State::Doubt(state).json(), result: result.to_owned() })
+                Ok(Now { after: PlannedState::Doubt(state).json(), result: result.to_owned() })
             }
             "drain" | "resume" => {
                 let resource = ResourceName::new(gid).ok();
@@ -129,7 +131,7 @@ impl Admin {
                 let state = resource.map_or_default(|resource| self.draining_of(&resource, instance));
                 let draining = state.participants.iter().filter(|participant| participant.draining).count();
                 let result = format!("{draining} of {} attached here are draining", state.participants.len());
-                Ok(Now { after: State::Participants(state).json(), result })
+                Ok(Now { after: PlannedState::Participants(state).json(), result })
             }
             "retry-all" | "unblock-all" | "forget-all" | "dismiss" => {
                 let result = "it may have been done in part; `pactum problem list` shows what is left";
@@ -153,8 +155,8 @@ impl Admin {
     }
 
     /// How a branch ended that an operator wanted to end by hand.
-    async fn branch_result(&self, commit: bool, by_hand: ByHand) -> Result<String, NotYet> {
-        let ByHand { id, branch, evidence, is_commit_decided } = by_hand;
+    async fn branch_result(&self, commit: bool, by_hand: BranchByHand) -> Result<String, NotYet> {
+        let BranchByHand { id, branch, evidence, is_commit_decided } = by_hand;
         let question = wire::question(id, branch.clone(), Some(evidence));
         let mut answers = self.examiner.each(&branch.resource, vec![question]).await;
         let finding = match answers.remove(&(id.gid, branch.id)) {
@@ -190,14 +192,14 @@ impl Admin {
 }
 
 /// A branch that was to be ended by hand, from the audit entry of the act's beginning.
-struct ByHand {
+struct BranchByHand {
     id: TransactionId,
     branch: Branch,
     evidence: Evidence,
     is_commit_decided: bool,
 }
 
-impl ByHand {
+impl BranchByHand {
     /// Reads the state before the act. `None` for an undecided transaction, which was to be aborted as a whole, and for
     /// a branch that was not prepared.
     fn read(gid: &str, resource: &ResourceName, branch: BranchId, before: &str) -> Option<Self> {

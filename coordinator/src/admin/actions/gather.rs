@@ -2,7 +2,7 @@
 //!
 //! The shards and the log describe it, participants report what their databases hold, and last the log gives the
 //! durable decision. Silence proves nothing: a log that does not answer is an error, and a participant that does not is
-//! [`Presence::Silent`].
+//! [`SeenPresence::Silent`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -39,7 +39,7 @@ pub(super) struct Subject {
     pub(super) verdict: Verdict,
     pub(super) heuristics: Vec<HeuristicRecord>,
     /// Every known branch, by its id.
-    pub(super) branches: BTreeMap<BranchId, Seen>,
+    pub(super) branches: BTreeMap<BranchId, SeenBranch>,
     pub(super) owner: Owner,
     /// Why the named resource did not report what is prepared there, if it did not.
     pub(super) silent: Option<String>,
@@ -100,11 +100,11 @@ pub(super) enum Owner {
 
 /// A branch, as its database shows it.
 #[derive(Clone, Debug)]
-pub(super) struct Seen {
+pub(super) struct SeenBranch {
     pub(super) branch: Branch,
     /// It voted read-only, and holds no locks.
     pub(super) read_only: bool,
-    pub(super) presence: Presence,
+    pub(super) presence: SeenPresence,
     /// The full report of its database.
     pub(super) finding: Option<v1::BranchFinding>,
     /// Its database cannot tell how it has ended, and does not list it as prepared.
@@ -113,7 +113,7 @@ pub(super) struct Seen {
 
 /// What a database reports about a branch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Presence {
+pub(super) enum SeenPresence {
     /// No answer, and why. Nothing is known.
     Silent(String),
     Open,
@@ -125,7 +125,7 @@ pub(super) enum Presence {
     Unknown,
 }
 
-impl Presence {
+impl SeenPresence {
     fn of(finding: &v1::BranchFinding) -> Self {
         match finding.presence() {
             v1::BranchPresence::Open => Self::Open,
@@ -176,11 +176,12 @@ impl Subject {
             .map(|seen| match by_hand {
                 Some((id, outcome)) if id == seen.branch.id => BranchOutcome::Heuristic(outcome),
                 Some(_) | None => recorded(seen.branch.id).unwrap_or_else(|| match &seen.presence {
-                    Presence::Committed => BranchOutcome::Committed,
-                    Presence::Aborted => BranchOutcome::Aborted,
-                    Presence::Silent(_) | Presence::Open | Presence::Prepared(_) | Presence::Unknown => {
-                        as_decided.clone()
-                    }
+                    SeenPresence::Committed => BranchOutcome::Committed,
+                    SeenPresence::Aborted => BranchOutcome::Aborted,
+                    SeenPresence::Silent(_)
+                    | SeenPresence::Open
+                    | SeenPresence::Prepared(_)
+                    | SeenPresence::Unknown => as_decided.clone(),
                 }),
             })
             .collect();
@@ -193,12 +194,12 @@ impl Subject {
     }
 
     /// What is known of a branch. If its database did not say which execution is prepared, the decided one is assumed.
-    pub(super) fn known(&self, seen: &Seen) -> Known {
+    pub(super) fn known(&self, seen: &SeenBranch) -> Known {
         match (self.verdict, &self.record) {
             (Verdict::Committed { .. }, Some(record)) => {
                 let decided = record.branch(seen.branch.id).map(|decided| &decided.evidence);
                 let prepared =
-                    if let Presence::Prepared(found) = &seen.presence { Some(found) } else { decided };
+                    if let SeenPresence::Prepared(found) = &seen.presence { Some(found) } else { decided };
                 Known::from_record(record, self.id, seen.branch.id, prepared)
             }
             // The database of its only branch holds the decision.
@@ -384,7 +385,7 @@ impl Admin {
         let mut branches: BTreeMap<_, _> =
             shown.branches.iter().filter_map(seen).map(|seen| (seen.branch.id, seen)).collect();
         for seen in
-            branches.values_mut().filter(|it| it.presence == Presence::Unknown && !heuristics.is_empty())
+            branches.values_mut().filter(|it| it.presence == SeenPresence::Unknown && !heuristics.is_empty())
         {
             seen.is_unlisted =
                 self.prepared_of(&seen.branch.resource, id.gid).await.is_ok_and(|it| it.is_empty());
@@ -397,7 +398,7 @@ impl Admin {
         // A restored log may have the prepare record of a transaction that has committed since (B20).
         if verdict == Verdict::Undecided
             && heuristics.is_empty()
-            && !branches.values().any(|seen| matches!(seen.presence, Presence::Prepared(_)))
+            && !branches.values().any(|seen| matches!(seen.presence, SeenPresence::Prepared(_)))
         {
             let histories =
                 self.log.histories(&[id.incarnation]).await.map_err(|error| log_failed(&error))?;
@@ -502,13 +503,13 @@ fn at_resource(status: &v1::BranchStatus, resource: &ResourceName) -> bool {
     status.branch.as_ref().is_some_and(|branch| branch.resource == resource.as_str())
 }
 
-fn seen(status: &v1::BranchStatus) -> Option<Seen> {
+fn seen(status: &v1::BranchStatus) -> Option<SeenBranch> {
     let branch = Branch::try_from(status.branch.clone()?).ok()?;
     let report = status.report.as_ref();
     let finding = report.and_then(|report| report.finding.clone());
     let presence = finding.as_ref().map_or_else(
-        || Presence::Silent(report.map_or_default(|report| report.problem.clone())),
-        Presence::of,
+        || SeenPresence::Silent(report.map_or_default(|report| report.problem.clone())),
+        SeenPresence::of,
     );
-    Some(Seen { is_unlisted: false, branch, read_only: status.vote == "read-only", presence, finding })
+    Some(SeenBranch { is_unlisted: false, branch, read_only: status.vote == "read-only", presence, finding })
 }

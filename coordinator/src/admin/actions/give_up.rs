@@ -9,7 +9,7 @@ use pactum_core::outcome::{BranchOutcome, Decision, HeuristicOutcome};
 use pactum_proto::error::ErrorCode;
 
 use super::super::Admin;
-use super::gather::{Presence, Seen, Subject, Verdict};
+use super::gather::{SeenBranch, SeenPresence, Subject, Verdict};
 use super::plan::{Work, named};
 use super::{End, Proposal};
 use crate::decision_log::HeuristicRecord;
@@ -19,13 +19,13 @@ const OUTCOME: HeuristicOutcome = HeuristicOutcome::Hazard;
 impl Admin {
     /// What giving up would do. `None` unless a commit waits for this branch, and its store is absent, is down, or has
     /// answered without it. A store that is only slow may still commit the branch.
-    pub(super) fn propose_giving_up(&self, subject: &Subject, seen: &Seen) -> Option<Proposal> {
+    pub(super) fn propose_giving_up(&self, subject: &Subject, seen: &SeenBranch) -> Option<Proposal> {
         let Branch { id, resource, .. } = &seen.branch;
         let label = subject.record.as_ref()?.branch(*id)?.evidence.store_label()?;
-        let is_slow = matches!(seen.presence, Presence::Silent(_))
+        let is_slow = matches!(seen.presence, SeenPresence::Silent(_))
             && self.registry.sessions().of_resource(resource).any(|it| it.works_on(resource, label))
             && self.lifecycle.outages.subscribe().borrow().of_branch(&seen.branch).is_none();
-        if is_slow || matches!(seen.presence, Presence::Prepared(_)) {
+        if is_slow || matches!(seen.presence, SeenPresence::Prepared(_)) {
             return None;
         }
 

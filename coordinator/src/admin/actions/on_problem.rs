@@ -22,7 +22,7 @@ use super::gather::log_failed;
 use super::given::Act;
 use super::plan::{Work, count};
 use super::state::heuristic_name;
-use super::{Caller, End, Refusal, caller, reason};
+use super::{ActionRefusal, Actor, End, caller, reason};
 use crate::admin::inspect::blocked::Blocked;
 use crate::decision_log::{AuditDraft, AuditKind, HeuristicRecord};
 use crate::error::ServiceError;
@@ -96,7 +96,7 @@ impl Admin {
         let (problems, in_doubt, cluster) = Box::pin(self.problems_now()).await;
         let Some(problem) = problems.into_iter().find(|problem| problem.id == id) else {
             let message = "there is no such problem now; `pactum problem list` shows them";
-            return Err(Refusal::new(ErrorCode::NothingToDo, message).into());
+            return Err(ActionRefusal::new(ErrorCode::NothingToDo, message).into());
         };
 
         let is_offered = problem.actions.iter().any(|offered| offered == action);
@@ -123,7 +123,7 @@ impl Admin {
             let acts: Vec<Act> =
                 gids(problem).take(PLANNED_MAX).map(|gid| Act::Forget { gid: gid.to_string() }).collect();
             let plans = timeout(NAMES_PATIENCE.get(), join_all(acts.iter().map(|act| self.plan(act)))).await;
-            let refusals: Option<Vec<Refusal>> =
+            let refusals: Option<Vec<ActionRefusal>> =
                 plans.ok().and_then(|all| all.into_iter().map(|plan| plan.ok()?.work.err()).collect());
             if let Some(refusal) = refusals
                 .and_then(|all| all.into_iter().next())
@@ -141,24 +141,24 @@ impl Admin {
         &self,
         request: &v1::PerformProblemActRequest,
         reason: &str,
-        caller: &Caller,
+        caller: &Actor,
     ) -> Result<v1::PerformProblemActResponse, ServiceError> {
         let head = self.trail.head().await.map_err(|error| log_failed(&error))?;
         let plan = self.plan_for_problem(&request.problem, &request.action).await?;
         if !plan.shown.hash.eq_ignore_ascii_case(&request.plan_hash) {
             self.metrics.act(plan.name, "changed");
             let message = "the transactions of the problem have changed since the plan was made";
-            return Err(Refusal::new(ErrorCode::PlanChanged, message).into());
+            return Err(ActionRefusal::new(ErrorCode::PlanChanged, message).into());
         }
 
         let draft = self.beginning_for_problem(&plan, reason, caller).await?;
         let begun = self.trail.begin(draft, head).await.map_err(|error| log_failed(&error))?;
-        let (number, Caller { who, origin }) = (begun.entry.number, caller);
+        let (number, Actor { who, origin }) = (begun.entry.number, caller);
         tracing::info!(target: "pactum::audit", number, who, origin, act = plan.name, on = plan.problem.id, reason, "an act begins");
 
         let (end, after) = match &plan.shown.refusal {
             Some(refusal) => {
-                (End::Refused(Refusal::new(ErrorCode::NothingToDo, &refusal.message)), BTreeMap::new())
+                (End::Refused(ActionRefusal::new(ErrorCode::NothingToDo, &refusal.message)), BTreeMap::new())
             }
             None if plan.notes.is_empty() => self.act_on_each(&plan.acts, &plan.cluster, reason).await,
             None => (self.dismiss(&plan.notes).await, BTreeMap::new()),
@@ -176,7 +176,7 @@ impl Admin {
         &self,
         plan: &ProblemPlan,
         reason: &str,
-        caller: &Caller,
+        caller: &Actor,
     ) -> Result<AuditDraft, ServiceError> {
         let (v1::Plan { title, steps, risk, hash, .. }, problem) = (&plan.shown, &plan.problem);
         let targets: Vec<String> =
@@ -237,7 +237,7 @@ impl Admin {
                 End::Done(format!("the unfinished branches of {all} are being tried now"))
             }
             None => End::Done(format!("done for {all}")),
-            Some(Refusal { code, message }) => End::Failed(Refusal::new(
+            Some(ActionRefusal { code, message }) => End::Failed(ActionRefusal::new(
                 code,
                 format!("done for {done} of {all}. The first of the others: {message}"),
             )),
@@ -249,7 +249,7 @@ impl Admin {
         let work = match self.plan(act).await {
             Ok(planned) => planned.work,
             Err(ServiceError::NoTransaction { .. }) => return without_work(act, cluster),
-            Err(error) => Err(Refusal::new(ErrorCode::LogUnavailable, error.to_string())),
+            Err(error) => Err(ActionRefusal::new(ErrorCode::LogUnavailable, error.to_string())),
         };
         match work {
             Ok(
@@ -260,10 +260,11 @@ impl Admin {
             ) => self.carry_out(work, reason).await,
             // Refuse any other kind of work. An unblock is requested as `Act::Overrule`. If its branch no longer waited
             // for another branch, that request would be planned as a real overrule, which ends the branch by hand.
-            Ok(_) => {
-                End::Refused(Refusal::new(ErrorCode::PlanChanged, "its branch no longer waits for another"))
-            }
-            Err(Refusal { code: ErrorCode::NothingToDo | ErrorCode::BranchNotPrepared, .. }) => {
+            Ok(_) => End::Refused(ActionRefusal::new(
+                ErrorCode::PlanChanged,
+                "its branch no longer waits for another",
+            )),
+            Err(ActionRefusal { code: ErrorCode::NothingToDo | ErrorCode::BranchNotPrepared, .. }) => {
                 without_work(act, cluster)
             }
             Err(refusal) => End::Refused(refusal),
@@ -274,7 +275,7 @@ impl Admin {
         match self.notes.board.write(notes.iter().map(|name| (name.clone(), Vec::new())).collect()).await {
             Ok(()) => End::Done("the problem is dismissed".to_owned()),
             Err(error) => {
-                End::Failed(Refusal::new(ErrorCode::LogUnavailable, log_failed(&error).to_string()))
+                End::Failed(ActionRefusal::new(ErrorCode::LogUnavailable, log_failed(&error).to_string()))
             }
         }
     }
@@ -295,7 +296,7 @@ fn without_work(act: &Act, cluster: &Cluster) -> End {
         return End::Done(String::new());
     };
     let message = format!("only {} works on it, and keeps trying: retry it there", owner.node.name);
-    End::Refused(Refusal::new(ErrorCode::NotOwner, message))
+    End::Refused(ActionRefusal::new(ErrorCode::NotOwner, message))
 }
 
 fn branches_of(gid: &str, in_doubt: &InDoubt) -> serde_json::Value {

@@ -17,11 +17,11 @@ use pactum_proto::error::ErrorCode;
 use pactum_proto::v1::BranchPresence;
 
 use super::super::Admin;
-use super::gather::{Presence, Seen, Subject, Verdict};
+use super::gather::{SeenBranch, SeenPresence, Subject, Verdict};
 use super::given::Act;
 use super::plan::{Work, in_database, named};
 use super::state::heuristic_name;
-use super::{End, Proposal, Refusal, resolve, unblock};
+use super::{ActionRefusal, End, Proposal, resolve, unblock};
 use crate::decision_log::HeuristicRecord;
 use crate::decision_log::causes::chain;
 use crate::error::ServiceError;
@@ -35,7 +35,7 @@ pub(super) fn choose<'a>(
     subject: &'a Subject,
     resource: &ResourceName,
     branch: Option<BranchId>,
-) -> Result<Option<&'a Seen>, ServiceError> {
+) -> Result<Option<&'a SeenBranch>, ServiceError> {
     let mut there = subject
         .branches
         .values()
@@ -66,7 +66,7 @@ pub(super) fn without_the_log(act: &Act, error: ServiceError) -> ServiceError {
 pub(super) fn propose(
     subject: &Subject,
     resource: &ResourceName,
-    seen: Option<&Seen>,
+    seen: Option<&SeenBranch>,
     commit: bool,
 ) -> Proposal {
     let verb = if commit { "Commit" } else { "Roll back" };
@@ -108,14 +108,14 @@ pub(super) fn propose(
         return Proposal::refused(title, code, message);
     }
     let evidence = match &seen.presence {
-        Presence::Silent(why) => {
+        SeenPresence::Silent(why) => {
             let message = format!(
                 "{why}. If its database is lost for good, `pactum explain PACTUM-0028` has the steps"
             );
             return Proposal::refused(title, ErrorCode::ParticipantSilent, message);
         }
-        Presence::Prepared(found) => found.clone(),
-        Presence::Open | Presence::Committed | Presence::Aborted | Presence::Unknown => {
+        SeenPresence::Prepared(found) => found.clone(),
+        SeenPresence::Open | SeenPresence::Committed | SeenPresence::Aborted | SeenPresence::Unknown => {
             return Proposal::refused(title, ErrorCode::BranchNotPrepared, in_database(seen));
         }
     };
@@ -132,7 +132,7 @@ pub(super) fn propose(
     by_hand(subject, seen, title, decision, evidence, commit)
 }
 
-fn refused(refusal: verdict::Refusal, seen: &Seen) -> (ErrorCode, String) {
+fn refused(refusal: verdict::Refusal, seen: &SeenBranch) -> (ErrorCode, String) {
     match refusal {
         verdict::Refusal::CommitAheadOfDecision => (
             ErrorCode::CommitAheadOfDecision,
@@ -169,7 +169,7 @@ fn refused(refusal: verdict::Refusal, seen: &Seen) -> (ErrorCode, String) {
 /// The proposal to end the branch by hand.
 fn by_hand(
     subject: &Subject,
-    seen: &Seen,
+    seen: &SeenBranch,
     title: String,
     decision: Option<Decision>,
     evidence: Evidence,
@@ -217,8 +217,8 @@ impl Admin {
         commit: bool,
         driven: bool,
     ) -> End {
-        let refused = |code, why: String| End::Refused(Refusal::new(code, why));
-        let unknown = |why: String| End::Failed(Refusal::new(ErrorCode::OutcomeUnknown, why));
+        let refused = |code, why: String| End::Refused(ActionRefusal::new(code, why));
+        let unknown = |why: String| End::Failed(ActionRefusal::new(ErrorCode::OutcomeUnknown, why));
         let outcome = if commit { HeuristicOutcome::Committed } else { HeuristicOutcome::Aborted };
         let answer = self.examiner.overrule(id, branch, evidence, commit).await;
         match (answer, commit) {

@@ -17,9 +17,9 @@ use super::super::Admin;
 use super::gather::log_failed;
 use super::given::Act;
 use super::plan::{Planned, Work};
-use super::state::{State, TransactionState};
+use super::state::{PlannedState, TransactionState};
 use super::trail::Begun;
-use super::{Caller, End, Refusal};
+use super::{ActionRefusal, Actor, End};
 use crate::decision_log::{AuditDraft, AuditEntry, AuditKind};
 use crate::error::ServiceError;
 
@@ -33,7 +33,7 @@ impl Admin {
         act: Act,
         hash: &str,
         reason: &str,
-        caller: &Caller,
+        caller: &Actor,
     ) -> Result<v1::PerformActResponse, ServiceError> {
         let head = self.trail.head().await.map_err(|error| log_failed(&error))?;
         let planned = self.plan(&act).await?;
@@ -51,7 +51,7 @@ impl Admin {
         })?;
         let AuditEntry { number, draft, .. } = &begun.entry;
         let AuditDraft { act: name, target, .. } = draft;
-        let Caller { who, origin } = caller;
+        let Actor { who, origin } = caller;
         tracing::info!(target: "pactum::audit", number, who, origin, act = name, on = target, reason, "an act begins");
         let work = self.may_go_on(&begun, &planned).await;
         let overruled = if let Ok(Work::Overrule { commit, .. }) = &work { Some(*commit) } else { None };
@@ -67,7 +67,7 @@ impl Admin {
         self.told(&begun, end, after, transaction).await
     }
 
-    fn beginning(&self, planned: &Planned, reason: &str, caller: &Caller) -> AuditDraft {
+    fn beginning(&self, planned: &Planned, reason: &str, caller: &Actor) -> AuditDraft {
         AuditDraft {
             kind: AuditKind::Begun,
             begun: None,
@@ -85,9 +85,9 @@ impl Admin {
     }
 
     /// What to do, unless the plan is refused or another act has interfered.
-    async fn may_go_on(&self, begun: &Begun, planned: &Planned) -> Result<Work, Refusal> {
+    async fn may_go_on(&self, begun: &Begun, planned: &Planned) -> Result<Work, ActionRefusal> {
         let work = planned.work.clone()?;
-        let not_read = |why: String| Refusal::new(ErrorCode::LogUnavailable, why);
+        let not_read = |why: String| ActionRefusal::new(ErrorCode::LogUnavailable, why);
         let recent = self.trail.before(begun.entry.number, RECENT).await;
         let recent = recent.map_err(|error| not_read(log_failed(&error).to_string()))?;
         let target = &begun.entry.draft.target;
@@ -102,7 +102,7 @@ impl Admin {
         if let Some(AuditEntry { number, draft, .. }) = others().find(is_open) {
             let message =
                 format!("{} is already acting on it (entry {number} of the audit: {})", draft.who, draft.act);
-            return Err(Refusal::new(ErrorCode::PlanChanged, message));
+            return Err(ActionRefusal::new(ErrorCode::PlanChanged, message));
         }
         if others().any(|entry| entry.number > begun.head) {
             let now = self.plan(&planned.act).await.map_err(|error| not_read(error.to_string()))?;
@@ -144,16 +144,19 @@ impl Admin {
     }
 
     /// The current state of an act's target.
-    pub(super) async fn state_of(&self, act: &Act) -> Result<(State, Option<v1::Transaction>), ServiceError> {
+    pub(super) async fn state_of(
+        &self,
+        act: &Act,
+    ) -> Result<(PlannedState, Option<v1::Transaction>), ServiceError> {
         match act {
             Act::Retry { .. } | Act::Resolve { .. } | Act::Overrule { .. } | Act::Forget { .. } => {
                 let at = if let Act::Overrule { resource, .. } = act { Some(resource) } else { None };
                 let subject = self.subject(act.gid().unwrap_or_default(), at).await?;
-                Ok((State::Transaction(TransactionState::from(&subject)), Some(subject.shown)))
+                Ok((PlannedState::Transaction(TransactionState::from(&subject)), Some(subject.shown)))
             }
-            Act::Release(_) => Ok((State::Doubt(self.doubt_state().await?), None)),
+            Act::Release(_) => Ok((PlannedState::Doubt(self.doubt_state().await?), None)),
             Act::Drain { resource, instance, .. } => {
-                Ok((State::Participants(self.draining_of(resource, *instance)), None))
+                Ok((PlannedState::Participants(self.draining_of(resource, *instance)), None))
             }
         }
     }
@@ -199,14 +202,14 @@ impl Admin {
                 let summary = if written.is_some() { result } else { format!("{result} ({audit})") };
                 Ok(v1::PerformActResponse { summary, audit_number: written.unwrap_or(0), transaction })
             }
-            Some(Refusal { code, message }) => {
+            Some(ActionRefusal { code, message }) => {
                 Err(ServiceError::Act { code, message: format!("{message} ({audit})") })
             }
         }
     }
 }
 
-fn sentence(refusal: &Refusal) -> String {
+fn sentence(refusal: &ActionRefusal) -> String {
     format!("{}: {}", refusal.code, refusal.message)
 }
 
@@ -216,9 +219,9 @@ fn not_known(error: &ServiceError) -> String {
 }
 
 /// The refusal when the state is not the planned one.
-fn changed(now: &Planned) -> Refusal {
+fn changed(now: &Planned) -> ActionRefusal {
     let message = format!("the state has changed since the plan was made. Now: {}", now.now());
-    Refusal::new(ErrorCode::PlanChanged, message)
+    ActionRefusal::new(ErrorCode::PlanChanged, message)
 }
 
 /// Whether two acts have the same target.

@@ -3,18 +3,16 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use pactum_core::id::Branch;
-use pactum_core::id::{BranchId, InstanceId, ResourceName, TransactionId};
+use pactum_core::id::{Branch, BranchId, InstanceId, ResourceName, TransactionId};
 use pactum_core::outcome::{DecisionRecord, HeuristicOutcome};
 use pactum_core::vote::Evidence;
-use pactum_proto::error as public;
-use pactum_proto::v1;
+use pactum_proto::{error as public, v1};
 
 use super::super::Admin;
-use super::gather::{Owner, Presence, Seen, Subject, Uncertainty, Verdict};
+use super::gather::{Owner, SeenBranch, SeenPresence, Subject, Uncertainty, Verdict};
 use super::given::Act;
-use super::state::{State, TransactionState, heuristic_name};
-use super::{Proposal, Refusal, drain, forget, overrule, release, resolve, retry};
+use super::state::{PlannedState, TransactionState, heuristic_name};
+use super::{ActionRefusal, Proposal, drain, forget, overrule, release, resolve, retry};
 use crate::decision_log::Release;
 use crate::error::ServiceError;
 
@@ -28,8 +26,8 @@ pub(super) struct Planned {
     pub(super) steps: Vec<String>,
     pub(super) risk: String,
     pub(super) heuristic: Option<HeuristicOutcome>,
-    pub(super) work: Result<Work, Refusal>,
-    pub(super) state: State,
+    pub(super) work: Result<Work, ActionRefusal>,
+    pub(super) state: PlannedState,
     pub(super) hash: String,
     pub(super) confirmation: String,
     pub(super) subject: Option<Box<Subject>>,
@@ -95,13 +93,13 @@ impl Admin {
             Release::One(incarnation) => last_digits(&incarnation.as_uuid().simple().to_string()),
             Release::All => "release".to_owned(),
         };
-        Ok(Planned::new(Act::Release(which), State::Doubt(state), facts, confirmation, proposal, None))
+        Ok(Planned::new(Act::Release(which), PlannedState::Doubt(state), facts, confirmation, proposal, None))
     }
 
     fn plan_drain(&self, resource: &ResourceName, instance: Option<InstanceId>, draining: bool) -> Planned {
         let (state, facts, proposal) = drain::propose(self, resource, instance, draining);
         let act = Act::Drain { resource: resource.clone(), instance, draining };
-        Planned::new(act, State::Participants(state), facts, resource.to_string(), proposal, None)
+        Planned::new(act, PlannedState::Participants(state), facts, resource.to_string(), proposal, None)
     }
 }
 
@@ -109,14 +107,14 @@ impl Planned {
     fn on(subject: Subject, act: &Act, chosen: Option<BranchId>, proposal: Proposal) -> Self {
         let gid = subject.gid();
         let act = act.on(&gid, chosen);
-        let state = State::Transaction(TransactionState::from(&subject));
+        let state = PlannedState::Transaction(TransactionState::from(&subject));
         let confirmation = last_digits(&gid);
         Self::new(act, state, facts(&subject), confirmation, proposal, Some(Box::new(subject)))
     }
 
     fn new(
         act: Act,
-        state: State,
+        state: PlannedState,
         facts: Vec<String>,
         confirmation: String,
         proposal: Proposal,
@@ -141,7 +139,7 @@ impl Planned {
         if !self.risk.is_empty() {
             let _written = write!(text, "\nrisk: {}", self.risk);
         }
-        if let Err(Refusal { code, message }) = &self.work {
+        if let Err(ActionRefusal { code, message }) = &self.work {
             let _written = write!(text, "\nrefused: {code}: {message}");
         }
         let _written = write!(text, "\nhash: {}", self.hash);
@@ -151,7 +149,7 @@ impl Planned {
     /// The current state, for operators whose plan is out of date.
     pub(super) fn now(&self) -> String {
         let mut text = self.facts.join("; ");
-        if let Err(Refusal { code, message }) = &self.work {
+        if let Err(ActionRefusal { code, message }) = &self.work {
             let _written = write!(text, ". It would be refused now: {code}: {message}");
         }
         cut(&text)
@@ -189,7 +187,7 @@ impl From<Planned> for v1::Plan {
             steps: planned.steps,
             risk: planned.risk,
             heuristic: v1::BranchOutcome::from_heuristic(planned.heuristic).into(),
-            refusal: refusal.map(|Refusal { code, message }| public::call_error(*code, message, None)),
+            refusal: refusal.map(|ActionRefusal { code, message }| public::call_error(*code, message, None)),
             hash: planned.hash,
             transaction: planned.subject.map(|subject| subject.shown),
             confirmation: planned.confirmation,
@@ -244,16 +242,16 @@ fn facts(subject: &Subject) -> Vec<String> {
 }
 
 /// A branch, for people.
-pub(super) fn named(seen: &Seen) -> String {
+pub(super) fn named(seen: &SeenBranch) -> String {
     format!("{} (branch {})", seen.branch.resource, seen.branch.id)
 }
 
 /// What a branch's database reports, for people.
-pub(super) fn in_database(seen: &Seen) -> String {
+pub(super) fn in_database(seen: &SeenBranch) -> String {
     match &seen.presence {
-        Presence::Silent(why) => format!("its state is not known: {why}"),
-        Presence::Open => "open: its local work is not prepared".to_owned(),
-        Presence::Prepared(evidence) => {
+        SeenPresence::Silent(why) => format!("its state is not known: {why}"),
+        SeenPresence::Open => "open: its local work is not prepared".to_owned(),
+        SeenPresence::Prepared(evidence) => {
             let mut text = format!("prepared as {}", evidence.execution);
             if let Some(finding) = &seen.finding {
                 let length = finding.prepared_for.and_then(|length| Duration::try_from(length).ok());
@@ -273,9 +271,9 @@ pub(super) fn in_database(seen: &Seen) -> String {
             }
             text
         }
-        Presence::Committed => "committed, by its database's evidence".to_owned(),
-        Presence::Aborted => "aborted or never prepared, by its database's evidence".to_owned(),
-        Presence::Unknown => match seen.finding.as_ref().map(|finding| finding.note.as_str()) {
+        SeenPresence::Committed => "committed, by its database's evidence".to_owned(),
+        SeenPresence::Aborted => "aborted or never prepared, by its database's evidence".to_owned(),
+        SeenPresence::Unknown => match seen.finding.as_ref().map(|finding| finding.note.as_str()) {
             Some(note) if !note.is_empty() => format!("its database cannot tell: {note}"),
             Some(_) | None => "its database cannot tell".to_owned(),
         },

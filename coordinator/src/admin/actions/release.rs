@@ -12,7 +12,7 @@ use super::super::Admin;
 use super::gather::log_failed;
 use super::plan::{Work, count};
 use super::state::DoubtState;
-use super::{End, Proposal, Refusal};
+use super::{ActionRefusal, End, Proposal};
 use crate::admin::inspect::branches::LOOK_UP_MAX;
 use crate::decision_log::{DecisionLogError, LogStatus, Release, SURVIVES};
 use crate::error::ServiceError;
@@ -185,11 +185,11 @@ impl Admin {
                 End::Done(format!("{} lifted", count(lifted, "doubt was", "doubts were")))
             }
             Err(error @ DecisionLogError::Refused { .. }) => {
-                End::Failed(Refusal::new(ErrorCode::LogUnavailable, error.to_string()))
+                End::Failed(ActionRefusal::new(ErrorCode::LogUnavailable, error.to_string()))
             }
             Err(error) => {
                 let why = log_failed(&error).to_string();
-                End::Failed(Refusal::new(
+                End::Failed(ActionRefusal::new(
                     ErrorCode::LogUnavailable,
                     format!("it is not known whether the doubts were lifted: {why}"),
                 ))

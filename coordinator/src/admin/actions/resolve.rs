@@ -13,7 +13,7 @@ use pactum_proto::error::ErrorCode;
 use super::super::Admin;
 use super::gather::{Owner, Subject, Uncertainty, Verdict};
 use super::plan::{Work, in_database, named};
-use super::{End, Proposal, Refusal};
+use super::{ActionRefusal, End, Proposal};
 use crate::error::ServiceError;
 use crate::wire;
 
@@ -91,8 +91,8 @@ impl Admin {
 
     /// Aborts the transaction. It is done when the abort is durable.
     pub(super) async fn resolve(&self, id: TransactionId, branches: Vec<Branch>, reason: &str) -> End {
-        let unknown = |why: &str| End::Failed(Refusal::new(ErrorCode::OutcomeUnknown, why));
-        let refused = |code, why: &str| End::Refused(Refusal::new(code, why));
+        let unknown = |why: &str| End::Failed(ActionRefusal::new(ErrorCode::OutcomeUnknown, why));
+        let refused = |code, why: &str| End::Refused(ActionRefusal::new(code, why));
         let request = self.shards.draw_request();
         let event = Event::ResolveRequested {
             id,
@@ -124,10 +124,10 @@ impl Admin {
                 }
             },
             Err(error @ ServiceError::Shed { .. }) => {
-                End::Refused(Refusal::new(ErrorCode::Overloaded, error.to_string()))
+                End::Refused(ActionRefusal::new(ErrorCode::Overloaded, error.to_string()))
             }
             Err(ServiceError::Refused(refusal)) => {
-                End::Refused(Refusal::new(ErrorCode::LogUnavailable, refusal.to_string()))
+                End::Refused(ActionRefusal::new(ErrorCode::LogUnavailable, refusal.to_string()))
             }
             Err(error) => unknown(&error.to_string()),
         }

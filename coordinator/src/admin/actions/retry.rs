@@ -10,7 +10,7 @@ use pactum_proto::error::ErrorCode;
 use pactum_proto::v1;
 
 use super::super::Admin;
-use super::gather::{Owner, Presence, Seen, Subject, Uncertainty, Verdict};
+use super::gather::{Owner, SeenBranch, SeenPresence, Subject, Uncertainty, Verdict};
 use super::plan::{Work, in_database, named};
 use super::resolve::quarantined;
 use super::{End, Proposal};
@@ -89,8 +89,8 @@ fn deliveries(subject: &Subject) -> Vec<String> {
     if steps.is_empty() { vec!["ask its participants to acknowledge its end".to_owned()] } else { steps }
 }
 
-fn has_ended(seen: &Seen) -> bool {
-    matches!(seen.presence, Presence::Committed | Presence::Aborted)
+fn has_ended(seen: &SeenBranch) -> bool {
+    matches!(seen.presence, SeenPresence::Committed | SeenPresence::Aborted)
 }
 
 impl Admin {

@@ -9,13 +9,13 @@ use pactum_core::vote::Evidence;
 use serde::Serialize;
 use sha2::{Digest as _, Sha256};
 
-use super::gather::{Presence, Seen, Subject, Verdict};
+use super::gather::{SeenBranch, SeenPresence, Subject, Verdict};
 pub(super) use crate::shard::log_client::forgotten::heuristic_name;
 
 /// The state. Its JSON is stored in the audit: keys may be added, but never renamed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
-pub(super) enum State {
+pub(super) enum PlannedState {
     Transaction(TransactionState),
     Doubt(DoubtState),
     Participants(ParticipantsState),
@@ -72,7 +72,7 @@ pub(super) struct ParticipantState {
     pub(super) draining: bool,
 }
 
-impl State {
+impl PlannedState {
     /// As JSON on one line.
     pub(super) fn json(&self) -> String {
         // Strings, booleans and lists of them can always be serialised.
@@ -117,10 +117,10 @@ impl From<&Subject> for TransactionState {
     }
 }
 
-fn branch(subject: &Subject, seen: &Seen) -> BranchState {
+fn branch(subject: &Subject, seen: &SeenBranch) -> BranchState {
     let decided = subject.record.as_ref().and_then(|record| record.branch(seen.branch.id));
     let kept = subject.heuristics.iter().find(|record| record.branch.id == seen.branch.id);
-    let prepared = if let Presence::Prepared(evidence) = &seen.presence {
+    let prepared = if let SeenPresence::Prepared(evidence) = &seen.presence {
         evidence.clone()
     } else {
         Evidence::default()
@@ -140,7 +140,7 @@ fn branch(subject: &Subject, seen: &Seen) -> BranchState {
 mod tests {
     use super::*;
 
-    fn state(presence: &'static str) -> State {
+    fn state(presence: &'static str) -> PlannedState {
         let branch = BranchState {
             branch: "00000000000000ab".to_owned(),
             resource: "bank-a".to_owned(),
@@ -150,7 +150,7 @@ mod tests {
             decided: "7".to_owned(),
             heuristic: "",
         };
-        State::Transaction(TransactionState {
+        PlannedState::Transaction(TransactionState {
             incarnation: "0199c3d0-0000-7000-8000-000000000001".to_owned(),
             state: "committing",
             decision: Some("commit"),
@@ -171,7 +171,7 @@ mod tests {
     #[test]
     fn an_anchor_that_moves_on_changes_no_hash() {
         let (before, mut after) = (state("prepared"), state("prepared"));
-        if let State::Transaction(transaction) = &mut after {
+        if let PlannedState::Transaction(transaction) = &mut after {
             transaction.branches[0].anchor = "further on".to_owned();
         }
         assert_eq!(before.hash("retry", "a"), after.hash("retry", "a"));

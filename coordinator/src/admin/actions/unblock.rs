@@ -12,24 +12,24 @@ use pactum_timers::coordinator::UNBLOCK_CONFIRMED;
 use tokio::time::{sleep, timeout};
 
 use super::super::Admin;
-use super::gather::{Presence, Seen, Subject};
+use super::gather::{SeenBranch, SeenPresence, Subject};
 use super::plan::{Work, in_database, named};
-use super::{End, Proposal, Refusal};
+use super::{ActionRefusal, End, Proposal};
 use crate::admin::inspect::blocked::{Blocked, reported};
 use crate::shard::{Input, Inspect, Selection};
 
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// What unblocking would do. `None` if the branch waits for no other.
-pub(super) fn propose(subject: &Subject, seen: &Seen) -> Option<Proposal> {
+pub(super) fn propose(subject: &Subject, seen: &SeenBranch) -> Option<Proposal> {
     let record = subject.record.clone()?;
     let blocked = Blocked::new(&subject.found, &seen.branch, |branch| reported(&subject.shown, branch))?;
     let awaited = blocked.awaited();
     let title = format!("Unblock {} of {}: commit it before {awaited}", named(seen), subject.name());
-    if matches!(seen.presence, Presence::Committed | Presence::Aborted) {
+    if matches!(seen.presence, SeenPresence::Committed | SeenPresence::Aborted) {
         return Some(Proposal::refused(title, ErrorCode::BranchNotPrepared, in_database(seen)));
     }
-    if let Presence::Silent(why) = &seen.presence {
+    if let SeenPresence::Silent(why) = &seen.presence {
         let message = format!(
             "{} may still be locked, and its participant cannot commit it: {why}. If its database runs, use `pactum branch \
              finish {} --database URL --log URL --out-of-order --reason TEXT`. But {}",
@@ -60,7 +60,7 @@ impl Admin {
             "{name} was told to commit, and has not confirmed it. `pactum tx show {gid}` says why, and \
              `pactum tx unblock {gid}` goes on with the next branch that waits"
         );
-        End::Failed(Refusal::new(ErrorCode::OutcomeUnknown, why))
+        End::Failed(ActionRefusal::new(ErrorCode::OutcomeUnknown, why))
     }
 
     /// Waits until the branch has ended. False if it has not committed, or if the coordinator stops.

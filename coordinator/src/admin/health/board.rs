@@ -17,14 +17,14 @@ pub(crate) struct Board {
     /// The name of this coordinator's own note. It does not change when the coordinator registers in the log under a
     /// new id (incarnation).
     pub(crate) own_name: String,
-    known: Mutex<Known>,
+    known: Mutex<KnownNotes>,
     /// This lock is held during each read or write of the notes in the log, so that a slow read cannot overwrite a
     /// newer write in `known`.
     turn: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug)]
-struct Known {
+struct KnownNotes {
     /// The cached notes. If the log cannot store notes, this is their only copy.
     notes: Notes,
     /// When the ages of the cached notes were last brought up to date.
@@ -37,7 +37,7 @@ struct Known {
 impl Board {
     pub(crate) fn new(log: Arc<dyn DecisionLog>) -> Self {
         let known =
-            Known { notes: Notes::new(), aged_at: Instant::now(), read_at: None, is_only_here: false };
+            KnownNotes { notes: Notes::new(), aged_at: Instant::now(), read_at: None, is_only_here: false };
         let own_name = format!("{NODE}{}", uuid::Uuid::now_v7().simple());
         Self { log, own_name, known: Mutex::new(known), turn: tokio::sync::Mutex::default() }
     }
@@ -94,7 +94,7 @@ impl Board {
     }
 
     /// Locks the cached notes, and brings their ages up to date.
-    fn known(&self) -> MutexGuard<'_, Known> {
+    fn known(&self) -> MutexGuard<'_, KnownNotes> {
         let mut known = self.known.lock();
         let now = Instant::now();
         let passed = now - std::mem::replace(&mut known.aged_at, now);

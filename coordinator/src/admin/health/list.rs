@@ -11,7 +11,7 @@ use pactum_proto::advice::{self, Act, Step};
 use pactum_proto::v1::{self, Concern, WaitingKind};
 
 use super::{onsets, vanished};
-use crate::status::kind::{self, Kind, LOG, time};
+use crate::status::kind::{self, LOG, ProblemKind, time};
 use crate::status::note::Cluster;
 
 /// The maximum number of transactions that a problem lists.
@@ -22,7 +22,7 @@ const DATABASES_APART_MAX: usize = 3;
 
 /// The kinds of problem that can keep a resource from taking part in transactions, in order of priority. One cause
 /// often shows up as several kinds, so only the first kind that applies is listed.
-const OF_RESOURCE: [Kind; 6] = [
+const OF_RESOURCE: [ProblemKind; 6] = [
     kind::DATABASE_DOWN,
     kind::DATABASE_UNFIT,
     kind::PARTICIPANT_ABSENT,
@@ -32,17 +32,17 @@ const OF_RESOURCE: [Kind; 6] = [
 ];
 
 /// The kinds of problem that can affect the log, in order of priority. Only the first that applies is listed.
-const OF_LOG: [Kind; 5] =
+const OF_LOG: [ProblemKind; 5] =
     [kind::LOG_STANDBY, kind::LOG_UNAVAILABLE, kind::UNANSWERED, kind::NOTES_MISSING, kind::LOG_SLOW];
 
 /// The kinds of problem that keep a prepared branch from ending: `BLOCKING` at its resource, and `BLOCKING_AT_LOG` at
 /// the log.
-const BLOCKING: [Kind; 4] =
+const BLOCKING: [ProblemKind; 4] =
     [kind::DATABASE_DOWN, kind::DATABASE_UNFIT, kind::PARTICIPANT_ABSENT, kind::BRANCHES_FAILING];
-const BLOCKING_AT_LOG: [Kind; 2] = [kind::LOG_STANDBY, kind::LOG_UNAVAILABLE];
+const BLOCKING_AT_LOG: [ProblemKind; 2] = [kind::LOG_STANDBY, kind::LOG_UNAVAILABLE];
 
 /// The kinds of problem that concern a resource, besides those in `OF_RESOURCE`.
-const ALSO_OF_RESOURCE: [Kind; 7] = [
+const ALSO_OF_RESOURCE: [ProblemKind; 7] = [
     kind::UNANSWERED,
     kind::TRANSACTIONS_STUCK,
     kind::QUARANTINED,
@@ -96,13 +96,13 @@ impl Problems {
     }
 
     /// Returns the id of the first problem among `kinds` that is listed for `part` (a resource or the log).
-    fn first(&self, kinds: &[Kind], part: &str) -> Option<String> {
+    fn first(&self, kinds: &[ProblemKind], part: &str) -> Option<String> {
         kinds.iter().map(|kind| kind.id(part)).find(|id| self.0.contains_key(id))
     }
 
     /// Among the problems of these kinds that concern `part` (a resource or the log), keeps only the first. That
     /// problem takes over the transactions of the others.
-    fn keep_first(&mut self, kinds: &[Kind], part: &str) {
+    fn keep_first(&mut self, kinds: &[ProblemKind], part: &str) {
         let mut found = kinds.iter().filter_map(|kind| self.0.remove(&kind.id(part)));
         let Some(mut first) = found.next() else { return };
         for other in found {
@@ -160,7 +160,7 @@ fn add_transaction(problems: &mut Problems, one: &v1::Waiting, name: &str) {
         (problems.first(&[kind::LOG_HISTORY], LOG), Some(started(kind::QUARANTINED.at(resource, &one.text))))
     } else {
         let at_resource =
-            |kind: &Kind| one.resources.iter().find_map(|resource| problems.first(&[*kind], resource));
+            |kind: &ProblemKind| one.resources.iter().find_map(|resource| problems.first(&[*kind], resource));
         let blocker = BLOCKING.iter().find_map(at_resource).or_else(|| problems.first(&BLOCKING_AT_LOG, LOG));
         let stuck = (one.concern() > Concern::None).then(|| {
             let cause = format!("a transaction at {resource} is stuck: {}", one.text);
@@ -242,7 +242,7 @@ fn add_actions(problem: &mut v1::Problem, findings: &Findings) {
     problem.transactions.sort_by_key(gid);
     problem.transactions.truncate(TRANSACTIONS_MAX);
 
-    let is = |kinds: &[Kind]| kinds.iter().any(|kind| kind.includes(problem));
+    let is = |kinds: &[ProblemKind]| kinds.iter().any(|kind| kind.includes(problem));
     let can_retry = is(&OF_RESOURCE) || is(&[kind::TRANSACTIONS_STUCK, kind::UNANSWERED]);
     let has_one_of =
         |gids: &BTreeSet<Gid>| problem.transactions.iter().filter_map(gid).any(|gid| gids.contains(&gid));

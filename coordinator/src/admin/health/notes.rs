@@ -179,7 +179,7 @@ impl Admin {
 
     /// Returns the notes of other coordinators that are no longer running. Returns none while this coordinator is
     /// shutting down or is not registered in the log, because it cannot tell then which others are running.
-    fn ended_nodes(&self) -> Vec<note::Read<NodeNote>> {
+    fn ended_nodes(&self) -> Vec<note::DecodedNote<NodeNote>> {
         let board = &self.notes.board;
         let can_tell = self.lifecycle.own().is_some() && !self.lifecycle.is_draining();
         let mut nodes = note::read::<NodeNote>(&board.notes(), NODE);

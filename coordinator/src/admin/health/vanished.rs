@@ -13,21 +13,25 @@ use prost::Message as _;
 
 use crate::decision_log::notes::NoteChanges;
 use crate::status::kind::{PROCESS_VANISHED, time};
-use crate::status::note::{Cluster, NodeNote, Read, VANISHED, Vanished};
+use crate::status::note::{Cluster, DecodedNote, NodeNote, VANISHED, Vanished};
 
 /// The maximum number of vanished processes that are stored.
 const VANISHED_MAX: usize = 1000;
 
 /// Returns the vanished processes to show to operators: those that have been gone for a while and were not replaced.
-pub(crate) fn listed(cluster: &Cluster) -> Vec<&Read<Vanished>> {
+pub(crate) fn listed(cluster: &Cluster) -> Vec<&DecodedNote<Vanished>> {
     let participants = cluster.participants();
-    let is_listed = |note: &&Read<Vanished>| {
+    let is_listed = |note: &&DecodedNote<Vanished>| {
         note.age >= VANISHED_AFTER.get() && !is_over(note, cluster.own.coordinators, &participants)
     };
     cluster.vanished.iter().filter(is_listed).collect()
 }
 
-fn is_over(note: &Read<Vanished>, coordinators: u64, participants: &BTreeMap<&str, BTreeSet<&[u8]>>) -> bool {
+fn is_over(
+    note: &DecodedNote<Vanished>,
+    coordinators: u64,
+    participants: &BTreeMap<&str, BTreeSet<&[u8]>>,
+) -> bool {
     let is_restored = |(resource, before): (&String, &u64)| {
         participants.get(resource.as_str()).map_or(0, BTreeSet::len) as u64 >= *before
     };
@@ -59,7 +63,7 @@ pub(crate) fn problem(vanished: &Vanished, cluster: &Cluster) -> Option<v1::Prob
 /// that note. The second result is true if there is such a note, so that the caller knows to call again later.
 pub(crate) fn update(
     cluster: &Cluster,
-    ended: Vec<Read<NodeNote>>,
+    ended: Vec<DecodedNote<NodeNote>>,
     departed: Vec<Vanished>,
 ) -> (NoteChanges, bool) {
     let (mut changes, mut has_young) = (NoteChanges::new(), false);
@@ -148,7 +152,11 @@ mod tests {
                 attached: (0..running).map(attached).collect(),
                 ..NodeNote::default()
             },
-            vanished: vec![Read { name: "vanished/a/1".into(), age, content: gone("a/1", "stock", 2) }],
+            vanished: vec![DecodedNote {
+                name: "vanished/a/1".into(),
+                age,
+                content: gone("a/1", "stock", 2),
+            }],
             ..Cluster::default()
         }
     }
@@ -176,7 +184,7 @@ mod tests {
     fn a_gateway_and_its_participants_are_one_process() {
         let node = v1::Node { name: "b/2".into(), role: "gateway".into(), ..v1::Node::default() };
         let content = NodeNote { node, coordinators: 2, ..NodeNote::default() };
-        let ended = Read { name: "node/b".into(), age: VANISHED_AFTER.get(), content };
+        let ended = DecodedNote { name: "node/b".into(), age: VANISHED_AFTER.get(), content };
         let departed = vec![gone("b/2", "orders", 2), gone("b/2", "stock", 2)];
 
         let (changes, _) = update(&Cluster::default(), vec![ended], departed);

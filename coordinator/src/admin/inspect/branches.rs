@@ -22,7 +22,7 @@ use crate::error::ServiceError;
 use crate::examiner::Silent;
 use crate::shard::{Inspect, Selection};
 use crate::wire::{Examined, FINDINGS_MAX};
-use verdict::{Facts, Owner, Prepared};
+use verdict::{BranchFacts, Owner, Prepared};
 
 /// What the participants of a resource reported as prepared in its database.
 pub(in crate::admin) type Answer = (ResourceName, Result<Examined, Silent>);
@@ -101,9 +101,9 @@ impl Admin {
     }
 
     /// All that is known of these branches' transactions.
-    async fn facts(&self, prepared: &[Prepared]) -> Result<Known, ServiceError> {
+    async fn facts(&self, prepared: &[Prepared]) -> Result<KnownTransactions, ServiceError> {
         let gids: BTreeSet<Gid> = prepared.iter().map(|prepared| prepared.id.gid).collect();
-        let mut known = Known { own: self.lifecycle.own(), ..Known::default() };
+        let mut known = KnownTransactions { own: self.lifecycle.own(), ..KnownTransactions::default() };
         if gids.is_empty() {
             return Ok(known);
         }
@@ -212,7 +212,7 @@ const ATTEMPTS: usize = 3;
 
 /// What is known of transactions.
 #[derive(Debug, Default)]
-struct Known {
+struct KnownTransactions {
     own: Option<Incarnation>,
     open: BTreeMap<TransactionId, TransactionView>,
     records: BTreeMap<Gid, LookUpResult>,
@@ -224,27 +224,29 @@ struct Known {
     silence: Option<String>,
 }
 
-impl Known {
+impl KnownTransactions {
     /// One branch, with what is known of it.
     fn show(&self, prepared: Prepared) -> v1::PreparedBranch {
         let owner = prepared.id.incarnation;
         let unasked = || Owner::Unknown { why: "it was not asked".to_owned() };
         let facts = match (self.open.get(&prepared.id), self.records.get(&prepared.id.gid)) {
-            _ if self.surviving.contains(&prepared.id) => Facts::Survives,
-            (Some(open), _) => Facts::Open(open),
-            (None, None | Some(LookUpResult::Unknown)) => Facts::Silent(self.silence.as_deref()),
-            (None, Some(LookUpResult::Forgotten)) => Facts::Forgotten,
+            _ if self.surviving.contains(&prepared.id) => BranchFacts::Survives,
+            (Some(open), _) => BranchFacts::Open(open),
+            (None, None | Some(LookUpResult::Unknown)) => BranchFacts::Silent(self.silence.as_deref()),
+            (None, Some(LookUpResult::Forgotten)) => BranchFacts::Forgotten,
             (None, Some(LookUpResult::Stands(record))) => {
                 let owner =
                     if self.own == Some(owner) { Some(Owner::Us) } else { self.owners.get(&owner).cloned() };
-                Facts::Decided(record, owner)
+                BranchFacts::Decided(record, owner)
             }
-            (None, Some(LookUpResult::NoRecord)) if self.own == Some(owner) => Facts::NoRecord(Owner::Us),
+            (None, Some(LookUpResult::NoRecord)) if self.own == Some(owner) => {
+                BranchFacts::NoRecord(Owner::Us)
+            }
             (None, Some(LookUpResult::NoRecord)) if self.lacking.contains(&prepared.id) => {
-                Facts::NoRecord(Owner::Ended { doubted: true })
+                BranchFacts::NoRecord(Owner::Ended { doubted: true })
             }
             (None, Some(LookUpResult::NoRecord)) => {
-                Facts::NoRecord(self.owners.get(&owner).cloned().unwrap_or_else(unasked))
+                BranchFacts::NoRecord(self.owners.get(&owner).cloned().unwrap_or_else(unasked))
             }
         };
         let (verdict, explanation) = facts.judge(&prepared);

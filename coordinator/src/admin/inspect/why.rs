@@ -242,7 +242,7 @@ impl fmt::Display for Waits {
                 deadline(f, *time_left)
             }
             Self::Votes { of, time_left } => {
-                write!(f, "votes of {}", Named { of, votes: true })?;
+                write!(f, "votes of {}", BranchNames { of, votes: true })?;
                 deadline(f, *time_left)
             }
             Self::Decision { log_problem: None } => f.write_str("the decision to become durable in the log"),
@@ -257,14 +257,14 @@ impl fmt::Display for Waits {
                 }
             }
             Self::OwnRegister { of } => {
-                write!(f, "the answer of {}, whose database holds the decision", Named { of, votes: false })
+                write!(f, "the answer of {}, whose database holds the decision", BranchNames { of, votes: false })
             }
             Self::Finish { decision, of, next_try } => {
                 let verb = match decision {
                     Decision::Commit => "to finish",
                     Decision::Abort => "to finish its abort",
                 };
-                write!(f, "{} {verb}", Named { of, votes: false })?;
+                write!(f, "{} {verb}", BranchNames { of, votes: false })?;
                 match next_try {
                     Some(next_try) => write!(f, "; next try in {}", brief(*next_try)),
                     None => Ok(()),
@@ -309,13 +309,13 @@ fn deadline(f: &mut fmt::Formatter<'_>, time_left: Option<Duration>) -> fmt::Res
 }
 
 /// Branches by resource, with remarks.
-struct Named<'a> {
+struct BranchNames<'a> {
     of: &'a [Missing],
     /// Whether it waits for their votes, not for their ends.
     votes: bool,
 }
 
-impl fmt::Display for Named<'_> {
+impl fmt::Display for BranchNames<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.of.is_empty() {
             return f.write_str("no branch");

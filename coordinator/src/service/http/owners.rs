@@ -36,7 +36,7 @@ use crate::config::Config;
 use crate::decision_log::DecisionLog;
 use crate::decision_log::causes::chain;
 use crate::error::ServiceError;
-use crate::rate_limit::Seldom;
+use crate::rate_limit::RateLimit;
 use crate::serve::connection::Peer;
 use crate::service::transactions::Transactions;
 
@@ -56,7 +56,7 @@ pub(crate) struct Owners {
     /// Within this time a coordinator that has died is ended by the others.
     patience: Duration,
     channels: Arc<Mutex<HashMap<Incarnation, Channel>>>,
-    warnings: Arc<Seldom>,
+    warnings: Arc<RateLimit>,
 }
 
 impl fmt::Debug for Owners {

@@ -24,7 +24,7 @@ pub(super) struct Draw {}
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a JSON object")]
-pub(super) struct Begin {
+pub(super) struct BeginBody {
     #[serde(default, deserialize_with = "or_null")]
     pub(super) name: String,
     #[serde(default, deserialize_with = "or_null")]

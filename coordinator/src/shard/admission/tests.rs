@@ -16,7 +16,7 @@ fn aim(answers: u32) -> Duration {
 struct World {
     admission: Admission,
     now: Timestamp,
-    seen: Seen,
+    seen: QueueLengths,
     /// Transactions that wait for votes: when these arrive, when the transactions were admitted, and how many.
     voting: VecDeque<(Timestamp, Timestamp, usize)>,
     /// Transactions that wait for the log: when they were admitted, and how many.
@@ -43,7 +43,7 @@ impl World {
         Self {
             admission: Admission::new(1, 8192),
             now: Timestamp::ORIGIN,
-            seen: Seen::default(),
+            seen: QueueLengths::default(),
             voting: VecDeque::new(),
             queue: VecDeque::new(),
             wait: Duration::ZERO,

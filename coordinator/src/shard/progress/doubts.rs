@@ -47,7 +47,7 @@ const OLD_MAX: usize = 1000;
 
 /// The transactions in doubt of one shard.
 #[derive(Debug, Default)]
-pub(crate) struct InDoubt {
+pub(crate) struct InDoubtCounts {
     /// The number of all of them.
     pub(crate) count: u64,
     /// The requested transactions, and those that have been in doubt for more than a second. Each has the time that it
@@ -60,7 +60,12 @@ pub(crate) struct InDoubt {
 impl TransactionProgress {
     /// Lists these transactions, and those that have been in doubt for more than a second. Usually there are none of
     /// the latter, and only the requested ones are looked at.
-    pub(in crate::shard) fn in_doubt(&self, asked: &[Gid], core: &Coordinator, now: Timestamp) -> InDoubt {
+    pub(in crate::shard) fn in_doubt(
+        &self,
+        asked: &[Gid],
+        core: &Coordinator,
+        now: Timestamp,
+    ) -> InDoubtCounts {
         let second = now.since_origin().as_secs();
         let since = |gid: &Gid| self.open.get(gid)?.in_doubt;
         // Some that began in the previous second are younger than a second.
@@ -75,7 +80,7 @@ impl TransactionProgress {
             Some((core.transaction(gid, now)?, age))
         };
         let shown = shown.into_iter().filter_map(show).collect();
-        InDoubt { count: self.doubts.count, shown, more: old > OLD_MAX }
+        InDoubtCounts { count: self.doubts.count, shown, more: old > OLD_MAX }
     }
 }
 

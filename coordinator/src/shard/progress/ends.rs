@@ -10,7 +10,7 @@ use pactum_core::vote::AbortReason;
 
 use super::{Progress, Stage, TransactionProgress};
 use crate::metrics::{Ended, Phase};
-use crate::shard::history::{Detail, Kind};
+use crate::shard::history::{Detail, StepKind};
 
 impl TransactionProgress {
     /// A transaction is open. `recovered` is what the application said, if its commit was read from the log.
@@ -26,7 +26,7 @@ impl TransactionProgress {
         }
         self.open.insert(id.gid, Box::new(Progress::new(own, now)));
         let detail = if own { "" } else { "taken over from another coordinator" };
-        self.note(id.gid, Kind::Begun, None, Detail::Plain(detail), now);
+        self.note(id.gid, StepKind::Begun, None, Detail::Plain(detail), now);
     }
 
     fn aborted(&self, reason: &AbortReason, progress: &Progress) {
@@ -84,6 +84,6 @@ impl TransactionProgress {
         if !progress.own {
             self.meter.recovered();
         }
-        self.note(gid, Kind::Finished, None, detail, now);
+        self.note(gid, StepKind::Finished, None, detail, now);
     }
 }

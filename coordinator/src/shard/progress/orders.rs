@@ -8,8 +8,8 @@ use pactum_core::outcome::Decision;
 use pactum_core::time::Timestamp;
 
 use super::{Stage, TransactionProgress, decided};
-use crate::metrics::{Call, Phase};
-use crate::shard::history::{Detail, Kind};
+use crate::metrics::{CallKind, Phase};
+use crate::shard::history::{Detail, StepKind};
 
 impl TransactionProgress {
     /// Records an order before it is carried out.
@@ -33,26 +33,26 @@ impl TransactionProgress {
                 } else {
                     attempt_of(what, *attempt)
                 };
-                self.note_if(*attempt, id.gid, Kind::PrepareSent, branch, detail, now);
+                self.note_if(*attempt, id.gid, StepKind::PrepareSent, branch, detail, now);
             }
             Command::SendCommit { id, branch, attempt, .. } => {
                 if self.asks(id.gid, branch, None, Some(Stage::Committing), *attempt, now) {
                     self.trace(id.gid, |traced, spans| traced.begin("commit", Some(branch), spans, now));
                     let detail = attempt_of(&"commit", *attempt);
-                    self.note_if(*attempt, id.gid, Kind::Sent, branch, detail, now);
+                    self.note_if(*attempt, id.gid, StepKind::Sent, branch, detail, now);
                 }
             }
             Command::SendAbort { id, branch, attempt } => {
                 if self.asks(id.gid, branch, None, Some(Stage::Aborting), *attempt, now) {
                     self.trace(id.gid, |traced, spans| traced.begin("abort", Some(branch), spans, now));
                     let detail = attempt_of(&"abort", *attempt);
-                    self.note_if(*attempt, id.gid, Kind::Sent, branch, detail, now);
+                    self.note_if(*attempt, id.gid, StepKind::Sent, branch, detail, now);
                 }
             }
             Command::SendSettle { id, branch, attempt } => {
                 if self.asks(id.gid, branch, Some(true), None, *attempt, now) {
                     let detail = attempt_of(&"question to its own database", *attempt);
-                    self.note_if(*attempt, id.gid, Kind::Sent, branch, detail, now);
+                    self.note_if(*attempt, id.gid, StepKind::Sent, branch, detail, now);
                 }
             }
             Command::Propose { record } => self.proposed(record.id.gid, record.decision, now),
@@ -106,7 +106,7 @@ impl TransactionProgress {
         &mut self,
         attempt: u32,
         gid: Gid,
-        kind: Kind,
+        kind: StepKind,
         branch: &Branch,
         detail: Detail,
         now: Timestamp,
@@ -128,7 +128,7 @@ impl TransactionProgress {
         self.voting -= usize::from(progress.stage == Stage::Preparing);
         progress.enter(Stage::Deciding, now);
         self.trace(gid, |traced, spans| traced.begin("decide", None, spans, now));
-        self.note(gid, Kind::Deciding, None, Detail::Plain(decided(decision)), now);
+        self.note(gid, StepKind::Deciding, None, Detail::Plain(decided(decision)), now);
     }
 
     fn replied(&mut self, request: RequestId, answer: &Answer, now: Timestamp) {
@@ -137,10 +137,10 @@ impl TransactionProgress {
         }
         if let Some((_, gid, branch)) = self.enlisting.pop_front() {
             let is_in = *answer == Answer::Enlisted;
-            self.count(&branch.resource, if is_in { Call::EnlistOk } else { Call::EnlistRefused });
+            self.count(&branch.resource, if is_in { CallKind::EnlistOk } else { CallKind::EnlistRefused });
             if is_in {
                 let detail = Detail::Resource(branch.resource);
-                self.note(gid, Kind::Enlisted, Some(branch.id), detail, now);
+                self.note(gid, StepKind::Enlisted, Some(branch.id), detail, now);
             }
         }
     }
@@ -148,8 +148,8 @@ impl TransactionProgress {
     /// A decision could not be sent, since no instance is attached.
     pub(in crate::shard) fn not_delivered(&mut self, branch: &Branch, decision: Decision) {
         let call = match decision {
-            Decision::Commit => Call::CommitNotAttached,
-            Decision::Abort => Call::AbortNotAttached,
+            Decision::Commit => CallKind::CommitNotAttached,
+            Decision::Abort => CallKind::AbortNotAttached,
         };
         self.count(&branch.resource, call);
     }

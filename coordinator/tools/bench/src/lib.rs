@@ -12,7 +12,11 @@
 //! The hidden modules are public only for the measurements in `tests/benches`.
 
 #![allow(clippy::cast_precision_loss, reason = "all that is counted here is far below 2^52")]
-#![allow(missing_debug_implementations, reason = "only the measurements use the hidden modules")]
+#![allow(
+    missing_debug_implementations,
+    clippy::return_self_not_must_use,
+    reason = "only the measurements use the hidden modules"
+)]
 
 #[doc(hidden)]
 pub mod benches;

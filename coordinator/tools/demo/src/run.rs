@@ -31,7 +31,7 @@ use super::secure;
 use super::steps::{COORDINATOR, Steps};
 use super::summary::{CrashSummary, Summary, Tally, round};
 use super::wire::{BankOrders, CoordinatorOrders, KillAt, Orders, Reporting};
-use super::workload::{ACCOUNTS_PER_WORKER, Application, Finished, Transfer};
+use super::workload::{ACCOUNTS_PER_WORKER, Application, Finished, PlannedTransfer};
 
 /// The first transfers, which run one after the other and are shown step by step. Two commit and one is refused.
 const SHOWN: u32 = 3;
@@ -273,7 +273,7 @@ async fn make_transfers(options: &Options, application: &Application, output: &O
     let started = Instant::now();
     let mut first = application.clone();
     for index in 0..one_by_one {
-        let one = first.make(Transfer::planned(index, 0)).await;
+        let one = first.make(PlannedTransfer::planned(index, 0)).await;
         // Their times count only if there are no other transfers, since they include warming up the connections.
         tally.count(&one, total <= SHOWN);
         finished.push(one);
@@ -291,7 +291,7 @@ async fn make_transfers(options: &Options, application: &Application, output: &O
                 if index >= total {
                     return;
                 }
-                let one = application.make(Transfer::planned(index, worker)).await;
+                let one = application.make(PlannedTransfer::planned(index, worker)).await;
                 if done.send(one).await.is_err() {
                     return;
                 }

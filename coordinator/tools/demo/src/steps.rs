@@ -190,7 +190,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::super::wire::{Gid16, StepReport};
-    use super::super::workload::Transfer;
+    use super::super::workload::PlannedTransfer;
     use super::*;
 
     fn steps(list: &[(&str, &str, u64, Option<u64>)]) -> (Steps, Finished) {
@@ -208,7 +208,7 @@ mod tests {
         }
         let incarnation = Incarnation::from_uuid(Uuid::from_u128(1));
         let finished = Finished {
-            transfer: Transfer::planned(0, 0),
+            transfer: PlannedTransfer::planned(0, 0),
             id: Some(TransactionId { incarnation, gid }),
             ending: Ending::Committed,
             began_us: 1000,

@@ -47,7 +47,7 @@ const ASK_AGAIN_AFTER: Duration = Duration::from_millis(50);
 
 /// A planned transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Transfer {
+pub(super) struct PlannedTransfer {
     /// The index of the bank to debit. The other bank is credited.
     pub(super) from: usize,
     pub(super) from_account: u32,
@@ -58,7 +58,7 @@ pub(super) struct Transfer {
 /// A transfer and its result.
 #[derive(Clone, Debug)]
 pub(super) struct Finished {
-    pub(super) transfer: Transfer,
+    pub(super) transfer: PlannedTransfer,
     /// `None` if the transaction could not begin.
     pub(super) id: Option<TransactionId>,
     pub(super) ending: Ending,
@@ -82,7 +82,7 @@ pub(super) enum Ending {
     Unknown(String),
 }
 
-impl Transfer {
+impl PlannedTransfer {
     /// The `index`-th transfer of all, made by `worker`.
     pub(super) fn planned(index: u32, worker: u32) -> Self {
         let account = |n: u32| worker * ACCOUNTS_PER_WORKER + n % ACCOUNTS_PER_WORKER;
@@ -128,7 +128,7 @@ impl Application {
     }
 
     /// Runs one transfer until it has ended.
-    pub(super) async fn make(&mut self, transfer: Transfer) -> Finished {
+    pub(super) async fn make(&mut self, transfer: PlannedTransfer) -> Finished {
         for process in &mut self.processes {
             // If a process stays down, the transfer below fails with the reason.
             drop(timeout(BACK_WITHIN, process.wait_for(|state| *state != State::Down)).await);
@@ -172,8 +172,8 @@ impl Application {
         Finished { transfer, id: Some(id), ending, began_us, told_us: micros(), branches }
     }
 
-    async fn ask_banks(&self, tx: &Transaction, transfer: Transfer) -> Result<(), Ending> {
-        let Transfer { from, from_account, to_account, amount } = transfer;
+    async fn ask_banks(&self, tx: &Transaction, transfer: PlannedTransfer) -> Result<(), Ending> {
+        let PlannedTransfer { from, from_account, to_account, amount } = transfer;
         self.banks[from].change(from_account, -amount).with(tx).await?;
         self.banks[1 - from].change(to_account, amount).with(tx).await
     }
@@ -266,7 +266,7 @@ mod tests {
 
     #[test]
     fn a_tenth_of_the_transfers_asks_for_too_much_whichever_way_they_go() {
-        let transfers: Vec<_> = (0..200).map(|index| Transfer::planned(index, index % 8)).collect();
+        let transfers: Vec<_> = (0..200).map(|index| PlannedTransfer::planned(index, index % 8)).collect();
         let too_much = transfers.iter().filter(|transfer| transfer.amount > 100).count();
         assert_eq!(too_much, 20);
         let forth = transfers.iter().filter(|transfer| transfer.from == 0).count();
@@ -276,7 +276,7 @@ mod tests {
     #[test]
     fn workers_share_no_account() {
         let accounts = |worker: u32| -> std::collections::BTreeSet<u32> {
-            let of = |index| Transfer::planned(index, worker);
+            let of = |index| PlannedTransfer::planned(index, worker);
             (0..100).flat_map(|index| [of(index).from_account, of(index).to_account]).collect()
         };
         assert!(accounts(0).is_disjoint(&accounts(1)));

@@ -4,7 +4,7 @@ use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use pactum::__private::LentResource;
+use pactum::__private::ProxiedResource;
 use pactum::Resource as _;
 use pactum::participant::StartError;
 use pactum_guards::address::Address;
@@ -38,7 +38,7 @@ const HAS_PREPARED: &str = "SELECT EXISTS (SELECT FROM pg_catalog.pg_prepared_xa
 /// Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Postgres {
-    resource: LentResource,
+    resource: ProxiedResource,
     tls: Option<Tls>,
     address: Arc<Address>,
     /// For both connections of each client's session.
@@ -50,7 +50,7 @@ impl Postgres {
     pub(super) fn new(name: &str, url: &str) -> Result<Self, DatabaseError> {
         let (user_timeout, rest) = UserTimeout::take_from(url);
         let url = rest.as_str();
-        let resource = LentResource::new(name, url)?;
+        let resource = ProxiedResource::new(name, url)?;
         let tls = Protection::of(url)
             .map_err(|refused| refused.to_string())
             .and_then(|protection| Tls::new(&protection))
@@ -65,7 +65,7 @@ impl Postgres {
     }
 
     /// Changes a setting of its resource.
-    pub(super) fn set(&mut self, change: impl FnOnce(LentResource) -> LentResource) {
+    pub(super) fn set(&mut self, change: impl FnOnce(ProxiedResource) -> ProxiedResource) {
         self.resource = change(self.resource.clone());
     }
 
@@ -130,7 +130,7 @@ impl Postgres {
         self.resource.name().as_str()
     }
 
-    pub(crate) fn resource(&self) -> &LentResource {
+    pub(crate) fn resource(&self) -> &ProxiedResource {
         &self.resource
     }
 
@@ -157,7 +157,7 @@ impl Postgres {
     }
 }
 
-fn parse(resource: &LentResource, url: &str) -> Result<Address, StartError> {
+fn parse(resource: &ProxiedResource, url: &str) -> Result<Address, StartError> {
     let invalid = |error| StartError::Check {
         resource: resource.name().clone(),
         problem: format!("its URL is invalid: {error}"),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::Failed;
+use super::LoginEnd;
 use super::password::{receive, send};
 use crate::database::postgres::{Postgres, Server};
 use crate::protocol::message::{Backend, Field};
@@ -28,7 +28,7 @@ pub(super) async fn greet(
     database: &Postgres,
     start: &[u8],
     patience: Duration,
-) -> Result<(Server, Greeting), Failed> {
+) -> Result<(Server, Greeting), LoginEnd> {
     let greet = || async {
         database.resource().give_way().await;
         // Look the host up on each attempt, because a failover changes it.
@@ -50,7 +50,7 @@ pub(super) async fn with_patience<T, F: Future<Output = io::Result<Result<T, Fau
     patience: Duration,
     greet: impl Fn() -> F,
     is_starting: impl Fn(&T) -> bool,
-) -> Result<T, Failed> {
+) -> Result<T, LoginEnd> {
     chosen.database.resource().check_available().await.map_err(|outage| Report::error("08001", &outage))?;
     loop {
         let greeted = greet().await;

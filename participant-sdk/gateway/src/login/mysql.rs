@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 use super::greeting::{unreachable, with_patience};
 use super::password::send;
-use super::{Client, ClientTls, Failed, accounts, peer_of, place, refuse, too_late, unless_down};
+use super::{Client, ClientTls, LoginEnd, accounts, peer_of, place, refuse, too_late, unless_down};
 use crate::cancellable::Signals;
 use crate::database::mysql::Mysql;
 use crate::link::{Closed, Link};
@@ -72,12 +72,12 @@ pub(crate) async fn serve(
         timeout(RESPONSE_WITHIN.get(), verdict(&mut link, remote)).await.map_err(too_late).flatten()
     {
         super::note_failure(&shared, Some(&served), &peer, &failed);
-        if let Failed::Refused(error) = &failed {
+        if let LoginEnd::Refused(error) = &failed {
             link.proxy.end_with(error);
         }
         return match failed {
-            Failed::Told(_) => link.close().await,
-            Failed::Refused(_) | Failed::Over => database.close_unfinished(link.close()).await,
+            LoginEnd::Told(_) => link.close().await,
+            LoginEnd::Refused(_) | LoginEnd::Over => database.close_unfinished(link.close()).await,
         };
     }
 
@@ -97,16 +97,16 @@ pub(crate) async fn serve(
 }
 
 /// Passes the questions about the password on, up to the server's verdict.
-async fn verdict(link: &mut Link<Proxy>, remote: Option<IpAddr>) -> Result<(), Failed> {
+async fn verdict(link: &mut Link<Proxy>, remote: Option<IpAddr>) -> Result<(), LoginEnd> {
     match link.next(false).await {
         Ok(Some(Event::LoggedIn(Ok(())))) if let Some(client) = remote => {
-            accounts::check(link, client).await.map_err(Failed::Told)
+            accounts::check(link, client).await.map_err(LoginEnd::Told)
         }
-        Ok(Some(Event::LoggedIn(verdict))) => verdict.map_err(Failed::Told),
+        Ok(Some(Event::LoggedIn(verdict))) => verdict.map_err(LoginEnd::Told),
         Ok(_) => Err(refusals::no_password().into()),
         Err(Closed::Fault(fault)) => Err(fault.into()),
         Err(Closed::Down(outage)) => Err(Report::error("08001", &outage).into()),
-        Err(Closed::Client | Closed::Server) => Err(Failed::Over),
+        Err(Closed::Client | Closed::Server) => Err(LoginEnd::Over),
     }
 }
 
@@ -124,7 +124,7 @@ impl Login<'_> {
         &mut self,
         shared: &Shared,
         tls: Option<&ClientTls>,
-    ) -> Result<(Box<dyn Socket>, Response), Failed> {
+    ) -> Result<(Box<dyn Socket>, Response), LoginEnd> {
         let Self { served, database, .. } = *self;
         let greet = || async {
             let mut server = database.connect().await?;
@@ -135,7 +135,7 @@ impl Login<'_> {
             with_patience(served, shared.pactum.patience(), greet, |_| false).await?;
         if greeting.first() == Some(&ERROR) {
             put(&mut self.client.socket, 0, &greeting).await?;
-            return Err(Failed::Told(ServerError::read(&greeting).report()));
+            return Err(LoginEnd::Told(ServerError::read(&greeting).report()));
         }
 
         let responding = timeout(RESPONSE_WITHIN.get(), self.response(&mut greeting, tls));
@@ -161,7 +161,7 @@ impl Login<'_> {
     }
 
     /// Nothing is read ahead, so no plain text gets into a TLS session.
-    async fn response(&mut self, greeting: &mut [u8], tls: Option<&ClientTls>) -> Result<Response, Failed> {
+    async fn response(&mut self, greeting: &mut [u8], tls: Option<&ClientTls>) -> Result<Response, LoginEnd> {
         let name = self.served.name();
         let has_tls = narrow_greeting(greeting, tls.is_some() && self.database.tls.is_some())?;
         let needs_tls = tls.is_some_and(|tls| tls.is_required) || self.database.needs_tls();
@@ -192,7 +192,7 @@ impl Login<'_> {
         Ok(response)
     }
 
-    async fn read(&mut self, sequence: u8) -> Result<Response, Failed> {
+    async fn read(&mut self, sequence: u8) -> Result<Response, LoginEnd> {
         self.sequence = sequence + 1;
         let (found, body) = receive(&mut self.client.socket).await??;
         let body = if found == sequence { body } else { Vec::new() };

@@ -11,7 +11,7 @@ use postgres_protocol::authentication::sasl::{ChannelBinding, ScramSha256};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::greeting::{Greeting, unreachable};
-use super::{Client, Failed};
+use super::{Client, LoginEnd};
 use crate::database::postgres::Postgres;
 use crate::protocol::message::{Backend, Field, Frontend};
 use crate::protocol::wire::{self, Reader};
@@ -39,7 +39,7 @@ pub(super) async fn log_in(
     (chosen, database): (&Served, &Postgres),
     Greeting { socket: mut server, answer: first }: Greeting,
     may_trust: bool,
-) -> Result<(Box<dyn Socket>, Vec<u8>, Syntax), Failed> {
+) -> Result<(Box<dyn Socket>, Vec<u8>, Syntax), LoginEnd> {
     let (mut first, mut syntax) = (Some(first), Syntax::default());
     let (mut is_proved, mut key, mut shown) = (may_trust, Vec::new(), BytesMut::new());
     loop {
@@ -86,9 +86,9 @@ pub(super) async fn log_in(
                 if error.field(Field::Sqlstate).as_deref() == Some(TOO_MANY_CONNECTIONS) {
                     database.resource().note_full();
                 }
-                return Err(Failed::Told(error));
+                return Err(LoginEnd::Told(error));
             }
-            Backend::ReadyForQuery => return Err(Failed::Over),
+            Backend::ReadyForQuery => return Err(LoginEnd::Over),
             Backend::Authentication if is_question => {
                 wire::put(&mut shown, Frontend::Password, &[&answer(client).await?]);
                 send(&mut *server, &shown.split()).await.map_err(|error| unreachable(chosen, &error))?;
@@ -99,7 +99,7 @@ pub(super) async fn log_in(
     }
 }
 
-async fn answer(client: &mut dyn Socket) -> Result<Vec<u8>, Failed> {
+async fn answer(client: &mut dyn Socket) -> Result<Vec<u8>, LoginEnd> {
     match receive(client).await?? {
         (Frontend::Password, answer) => Ok(answer),
         _ => Err(Fault(String::from("a password was expected")).into()),
@@ -108,7 +108,7 @@ async fn answer(client: &mut dyn Socket) -> Result<Vec<u8>, Failed> {
 
 /// Runs SCRAM for a client, if both connections have TLS. The client's own messages would say that it could bind to its channel,
 /// and the server would take the gateway for an attacker.
-async fn prove(server: &mut dyn Socket, password: &[u8]) -> Result<(), Failed> {
+async fn prove(server: &mut dyn Socket, password: &[u8]) -> Result<(), LoginEnd> {
     let failed =
         |error: io::Error| Report::error("28000", &format!("the database's part of SCRAM is wrong: {error}"));
     let mut scram = ScramSha256::new(password, ChannelBinding::unsupported());
@@ -121,7 +121,7 @@ async fn prove(server: &mut dyn Socket, password: &[u8]) -> Result<(), Failed> {
 }
 
 /// Sends one message of SCRAM. Returns the data of the answer, which must have this code.
-async fn exchange(server: &mut dyn Socket, parts: &[&[u8]], code: i32) -> Result<Vec<u8>, Failed> {
+async fn exchange(server: &mut dyn Socket, parts: &[&[u8]], code: i32) -> Result<Vec<u8>, LoginEnd> {
     let mut message = BytesMut::new();
     wire::put(&mut message, Frontend::Password, parts);
     send(server, &message).await?;

@@ -10,7 +10,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
 use super::password::log_in;
-use super::{Client, ClientTls, Failed, greeting, peer_of, place, refuse, too_late, unless_down};
+use super::{Client, ClientTls, LoginEnd, greeting, peer_of, place, refuse, too_late, unless_down};
 use crate::database::postgres::{CANCEL_REQUEST, Cancel, Postgres, SSL_REQUEST};
 use crate::link::Link;
 use crate::protocol::message::Encryption;
@@ -57,7 +57,7 @@ pub(crate) async fn serve(
         drop(arriving);
         if let Some(key) = start.strip_prefix(&CANCEL_REQUEST.to_be_bytes()) {
             Box::pin(cancel(&shared, key)).await;
-            return Err(Failed::Over);
+            return Err(LoginEnd::Over);
         }
         if !client.has_tls && tls.as_ref().is_some_and(|tls| tls.is_required) {
             return Err(Report::error("28000", "the gateway needs TLS")
@@ -79,7 +79,7 @@ pub(crate) async fn serve(
         Ok((chosen, database, is_strict, place, host, server, key, syntax))
     };
     let admitted = admitted.await;
-    if wanted.is_none() && matches!(admitted, Err(Failed::Told(_))) {
+    if wanted.is_none() && matches!(admitted, Err(LoginEnd::Told(_))) {
         wanted = shared.databases().first().cloned();
     }
     let (chosen, database, is_strict, _place, host, server, key, syntax) = match admitted {
@@ -110,7 +110,7 @@ pub(crate) async fn serve(
 }
 
 /// `is_direct`: the client has not asked for TLS, and the first byte of its handshake is read.
-async fn shake_hands(tls: &ClientTls, client: &mut Client, is_direct: bool) -> Result<(), Failed> {
+async fn shake_hands(tls: &ClientTls, client: &mut Client, is_direct: bool) -> Result<(), LoginEnd> {
     let mut config = (tls.config)();
     config.alpn_protocols = vec![ALPN.into()];
     let protocol = tls.accept(client, config, if is_direct { &[HANDSHAKE] } else { &[] }).await?;
@@ -136,7 +136,7 @@ async fn cancel(shared: &Shared, key: &[u8]) {
 }
 
 /// Reads the first message that is no request for encryption. Nothing is read ahead, so no plain text gets into a TLS session.
-async fn start(client: &mut Client, tls: Option<&ClientTls>) -> Result<Vec<u8>, Failed> {
+async fn start(client: &mut Client, tls: Option<&ClientTls>) -> Result<Vec<u8>, LoginEnd> {
     // One request of each kind may come first.
     for _ in 0..3 {
         let mut length = [client.socket.read_u8().await?, 0, 0, 0];
@@ -170,7 +170,7 @@ async fn start(client: &mut Client, tls: Option<&ClientTls>) -> Result<Vec<u8>, 
 }
 
 /// Finds the database that the client names.
-fn choose(shared: &Shared, start: &[u8], peer: &mut Peer) -> Result<Choice, Failed> {
+fn choose(shared: &Shared, start: &[u8], peer: &mut Peer) -> Result<Choice, LoginEnd> {
     let malformed = || Fault(String::from("the first message is malformed"));
     let mut reader = Reader(start);
     let version = reader.number().filter(|version| version >> 16 == 3);

@@ -30,7 +30,7 @@ pub(super) enum End {
 
 /// A branch that a client library has opened with `pactum.enter`, and that only this library may commit.
 #[derive(Debug)]
-pub(super) struct Managed {
+pub(super) struct ManagedBranch {
     /// How the names of the savepoints begin that the library sets in all databases.
     pub(super) savepoint_prefix: String,
     /// Whether the library has announced its COMMIT with `pactum.finish`.
@@ -52,7 +52,7 @@ pub struct Block {
     /// Whether a savepoint of this database alone was rolled back after work in another database.
     is_undone_alone: bool,
     pub(super) role: Option<Role>,
-    pub(super) managed: Option<Managed>,
+    pub(super) managed: Option<ManagedBranch>,
     pub(super) snapshot: Snapshot,
     pub(crate) helpers: Helpers,
     /// Why it could not catch up. It then commits no change.
@@ -115,7 +115,7 @@ impl Block {
 
     /// The new branch belongs to a client library, which sets the savepoints with this prefix in all databases.
     pub fn manage(&mut self, savepoint_prefix: String) {
-        self.managed = Some(Managed { savepoint_prefix, is_finished: false, is_local: false });
+        self.managed = Some(ManagedBranch { savepoint_prefix, is_finished: false, is_local: false });
     }
 
     pub(super) fn is_local(&self) -> bool {

@@ -23,7 +23,7 @@ pub use self::own::Reply;
 use self::reading::LongQuery;
 use self::shortcuts::Begin;
 use self::statements::{Taken, begins_call};
-use super::block::{Block, End, Managed, Role};
+use super::block::{Block, End, ManagedBranch, Role};
 use super::common::{BUFFER_MAX, Buffers, CALL_MAX, LOOK_MAX, Protocol, Rest};
 use super::flow::{Flow, Owner};
 use super::helpers::Chore;
@@ -298,7 +298,7 @@ impl Proxy {
     pub(crate) fn began_local(&mut self, savepoint_prefix: String) {
         self.begin = if self.is_in_transaction() { Begin::MayBeDelayed } else { Begin::IsDelayed };
         self.block.joined(Role::Root);
-        self.block.managed = Some(Managed { savepoint_prefix, is_finished: false, is_local: true });
+        self.block.managed = Some(ManagedBranch { savepoint_prefix, is_finished: false, is_local: true });
     }
 
     /// The gateway's query has taken the transaction's snapshot. `is_kept`: whether its level is above READ COMMITTED.

@@ -10,7 +10,7 @@ use pactum::Transaction;
 use tokio::time::Instant;
 
 use super::calls::Failed;
-use super::managed::Options;
+use super::managed::EnterOptions;
 use super::postgres::AtPostgres;
 use super::{Session, Step};
 use crate::metrics::{Ending, OpenBranch};
@@ -20,7 +20,7 @@ use crate::refusals;
 /// Dropping it aborts the branches that have joined its context.
 pub(super) struct Local {
     root: Transaction,
-    options: Options,
+    options: EnterOptions,
     _counted: OpenBranch,
 }
 
@@ -33,7 +33,7 @@ impl Local {
 impl Session<AtPostgres> {
     /// Returns the context. This call begins the transaction at the server too, unless one is open.
     pub(super) async fn begin_local(&mut self, options: Option<&str>) -> Result<String, Failed> {
-        let options = Options::parse(options.unwrap_or_default(), self.shared.options.timeout)?;
+        let options = EnterOptions::parse(options.unwrap_or_default(), self.shared.options.timeout)?;
         // The server would take the transaction's snapshot for a Parse or Bind.
         if self.link.proxy.held_query().is_none() || options.context.is_some() {
             let problem = "pactum.begin_local must be a simple query, without the option context";
@@ -68,7 +68,7 @@ impl Session<AtPostgres> {
 
     async fn open_late(&mut self, local: Local, given: &str) -> Result<String, Failed> {
         let Local { root, mut options, _counted } = local;
-        match Options::parse(given, self.shared.options.timeout)?.context {
+        match EnterOptions::parse(given, self.shared.options.timeout)?.context {
             Some(shared) if shared.id() == root.id() => {
                 let joining = Joining { is_late_root: true, ..Joining::default() };
                 let joined = self.lend(root.context(), joining).await;

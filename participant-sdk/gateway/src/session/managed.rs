@@ -33,8 +33,8 @@ pub(super) struct Managed {
 impl<D: Dialect> Session<D> {
     /// Opens a managed branch, and returns the context of its transaction.
     pub(super) async fn enter(&mut self, options: Option<&str>) -> Result<String, Failed> {
-        let Options { context, root, managed, commits_with_root, savepoint_prefix } =
-            Options::parse(options.unwrap_or_default(), self.shared.options.timeout)?;
+        let EnterOptions { context, root, managed, commits_with_root, savepoint_prefix } =
+            EnterOptions::parse(options.unwrap_or_default(), self.shared.options.timeout)?;
 
         let wait = context.as_ref().and_then(|context| self.wait_of(context, managed));
         let wait = wait.map(BoxFuture::shared);
@@ -117,7 +117,7 @@ impl<D: Dialect> Session<D> {
 }
 
 /// The argument of `pactum.enter` and `pactum.begin_local`, which has the form of a URL's query.
-pub(super) struct Options {
+pub(super) struct EnterOptions {
     /// The transaction to join. Without one, the branch is the root of a new transaction.
     pub(super) context: Option<Context>,
     pub(super) root: Root,
@@ -126,7 +126,7 @@ pub(super) struct Options {
     pub(super) savepoint_prefix: String,
 }
 
-impl Options {
+impl EnterOptions {
     pub(super) fn parse(text: &str, timeout: Duration) -> Result<Self, Report> {
         let invalid = |problem: &str| {
             let hint = "The options are context, timeout_ms, name, traceparent, branches, savepoints, waiting_rule and commit, as in a URL's query.";

@@ -4,7 +4,7 @@ use std::future::ready;
 use std::ops::ControlFlow::{Break, Continue};
 use std::time::Duration;
 
-use pactum::__private::{JoinError, Joining, LentBranch, Position, Returned};
+use pactum::__private::{JoinError, Joining, Position, ProxiedBranch, Returned};
 use pactum::application::Commit;
 use pactum::context::TIME_LEFT_MAX;
 use pactum::resource::postgres::driver::Session as _;
@@ -44,7 +44,7 @@ impl AtPostgres {
 
 impl Dialect for AtPostgres {
     type Proxy = Proxy;
-    type Branch = LentBranch;
+    type Branch = ProxiedBranch;
 
     const REFUSES_THROUGH_SERVER: bool = true;
 
@@ -79,7 +79,7 @@ impl Dialect for AtPostgres {
         session: &mut Session<Self>,
         context: &Context,
         joining: Joining,
-    ) -> Result<LentBranch, JoinError> {
+    ) -> Result<ProxiedBranch, JoinError> {
         let Session { link, dialect, served, client, .. } = session;
         let branch = dialect.database.resource().join(context, link, joining).await?;
 
@@ -102,16 +102,16 @@ impl Dialect for AtPostgres {
         self.database.resource().expects_none_prepared()
     }
 
-    fn found_none_prepared(branch: &LentBranch) -> bool {
+    fn found_none_prepared(branch: &ProxiedBranch) -> bool {
         branch.found_none_prepared()
     }
 
-    fn opened(proxy: &mut Proxy, branch: &LentBranch, role: Role) {
+    fn opened(proxy: &mut Proxy, branch: &ProxiedBranch, role: Role) {
         proxy.joined(role);
         proxy.took_snapshot(branch.keeps_snapshot());
     }
 
-    fn names(branch: &LentBranch) -> [&str; 2] {
+    fn names(branch: &ProxiedBranch) -> [&str; 2] {
         [branch.given_name(), branch.application()]
     }
 
@@ -278,7 +278,7 @@ impl Session<AtPostgres> {
     /// Answers the COMMIT of a joined branch, but keeps the branch open. It can then commit together with the decision, which saves two
     /// forced writes. If the client needs the session before the root's COMMIT, the branch is prepared after all, so the client never
     /// waits for itself. After a failure the branch votes no, and the root's COMMIT reports the reason.
-    async fn commit_with_root(&mut self, branch: LentBranch) -> Step {
+    async fn commit_with_root(&mut self, branch: ProxiedBranch) -> Step {
         self.link.proxy.commit_later();
         tokio::select! {
             biased;

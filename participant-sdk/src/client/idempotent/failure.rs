@@ -6,13 +6,13 @@ use std::marker::PhantomData;
 use crate::error::{AsError, TransactionError};
 use crate::idempotency::KeyError;
 
-pub(super) enum Failure<E> {
+pub(super) enum KeyedFailure<E> {
     Work(E),
     Key(KeyError),
     Transaction(TransactionError),
 }
 
-impl<E: From<TransactionError> + From<KeyError>> Failure<E> {
+impl<E: From<TransactionError> + From<KeyError>> KeyedFailure<E> {
     /// Whether all of the work is certainly rolled back.
     pub(super) fn is_abort(&self) -> bool {
         matches!(self, Self::Work(_) | Self::Key(_) | Self::Transaction(TransactionError::Aborted { .. }))
@@ -27,16 +27,16 @@ impl<E: From<TransactionError> + From<KeyError>> Failure<E> {
     }
 }
 
-impl<E> From<TransactionError> for Failure<E> {
+impl<E> From<TransactionError> for KeyedFailure<E> {
     fn from(error: TransactionError) -> Self {
         Self::Transaction(error)
     }
 }
 
-/// The kind of a [`Failure`] whose inner error has this kind.
-pub(super) struct Around<Kind>(PhantomData<Kind>);
+/// The kind of a [`KeyedFailure`] whose inner error has this kind.
+pub(super) struct KeyedKind<Kind>(PhantomData<Kind>);
 
-impl<E: AsError<Kind>, Kind> AsError<Around<Kind>> for Failure<E> {
+impl<E: AsError<Kind>, Kind> AsError<KeyedKind<Kind>> for KeyedFailure<E> {
     fn as_error(&self) -> &(dyn Error + 'static) {
         match self {
             Self::Work(error) => AsError::<Kind>::as_error(error),

@@ -4,7 +4,7 @@ use pactum_proto::v1;
 use pactum_proto::v1::pipeline_call::Call;
 use tokio::sync::oneshot;
 
-use super::{InFlight, Queued, Ticket};
+use super::{InFlight, Queued, SendTicket};
 
 /// The most calls in one message, set by the protocol.
 pub(super) const BATCH_CALLS_MAX: usize = 1024;
@@ -28,7 +28,7 @@ pub(super) fn cut(
     let mut calls = Vec::with_capacity(count);
     for Queued { call, ticket, answer } in batch.drain(..count) {
         let gone = answer.as_ref().is_some_and(oneshot::Sender::is_closed);
-        if gone || !ticket.take(Ticket::SENT) {
+        if gone || !ticket.take(SendTicket::SENT) {
             continue;
         }
         let call_id = *next_call_id;

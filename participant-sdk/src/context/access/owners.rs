@@ -12,7 +12,7 @@ use std::sync::{Arc, Weak};
 use std::task::{self, Poll, Waker};
 
 use futures::future::BoxFuture;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
 use crate::context::savepoint::Savepoint;
@@ -75,7 +75,7 @@ impl Job {
 
     /// Does a step of the work. If a task does the steps, the owner is woken after each of them instead.
     pub(crate) fn poll(&self, cx: &mut task::Context<'_>) -> Poll<()> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.owner.clone_from(cx.waker());
         if self.is_detached() && state.work.is_some() { Poll::Pending } else { state.poll(cx) }
     }
@@ -91,22 +91,17 @@ impl Job {
         }
         let job = Arc::clone(&self);
         let task = tokio::spawn(poll_fn(move |cx| {
-            let mut state = lock(&job.state);
+            let mut state = job.state.lock();
             // The owner is woken first, so that it also learns of a panic. It waits for the lock until this step has ended.
             state.owner.wake_by_ref();
             state.poll(cx)
         }));
-        *lock(&self.task) = Some(task.abort_handle());
+        *self.task.lock() = Some(task.abort_handle());
     }
 
     /// Drops the work now, whoever polls it.
     pub(crate) fn cancel(&self) {
-        drop(lock(&self.state).work.take());
-        lock(&self.task).take().inspect(AbortHandle::abort);
+        drop(self.state.lock().work.take());
+        self.task.lock().take().inspect(AbortHandle::abort);
     }
-}
-
-/// Each state is valid after a panic, so poisoning is ignored.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }

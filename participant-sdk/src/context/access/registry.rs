@@ -1,7 +1,7 @@
 //! Runs the state machine of `access.rs`, which decides who may use a *branch* (a transaction's local transaction at
 //! one resource). There is one machine for each transaction at a resource.
 //!
-//! The program holds two kinds of guard: [`InUse`] for a branch, and [`Request`] for its *turn*, the right to use the
+//! The program holds two kinds of guard: [`BranchInUse`] for a branch, and [`TurnRequest`] for its *turn*, the right to use the
 //! branch before other code of the same transaction. Each guard reports its own drop to the machine, so a cancelled
 //! future or a panic leaves no state behind. A *hook* is a call such as `prepare` or `abort` that the SDK makes on the
 //! resource when the coordinator asks. The first hook removes the branch from the machine.
@@ -24,7 +24,7 @@ use tokio::task;
 use tokio::time::{Instant, timeout};
 
 use super::owners::Owner;
-use super::{Access, Asker, Event, OpenBranches, RequestId, Role, State};
+use super::{Access, Asker, BranchState, Event, OpenBranches, RequestId, Role};
 use crate::context::Context;
 use crate::context::savepoint::use_innermost;
 
@@ -70,9 +70,9 @@ impl Asker<Caller> {
 
 impl<L> Registry<L> {
     /// Adds a branch that has no work yet. Call this before the coordinator knows of the branch, since a hook may then come at once.
-    pub(crate) fn begin(self: &Arc<Self>, id: TransactionId, branch: BranchId, role: Role) -> InUse<L> {
+    pub(crate) fn begin(self: &Arc<Self>, id: TransactionId, branch: BranchId, role: Role) -> BranchInUse<L> {
         self.0.lock().by_transaction.entry(id).or_default().access.begin(branch, role);
-        InUse { registry: Arc::clone(self), id, branch, is_returned: false }
+        BranchInUse { registry: Arc::clone(self), id, branch, is_returned: false }
     }
 
     /// Lets the program continue an idle branch of the transaction: the oldest one for whose local transaction `fits`
@@ -81,13 +81,13 @@ impl<L> Registry<L> {
         self: &Arc<Self>,
         id: TransactionId,
         fits: impl Fn(&L) -> bool,
-    ) -> Option<(InUse<L>, L)> {
+    ) -> Option<(BranchInUse<L>, L)> {
         let (branch, local) = self.with(id, |record| {
             let (branch, _) = record.access.idle().find(|(_, local)| fits(local))?;
             Some((branch, record.access.handle(branch, Event::Continue)?))
         })?;
 
-        Some((InUse { registry: Arc::clone(self), id, branch, is_returned: false }, local))
+        Some((BranchInUse { registry: Arc::clone(self), id, branch, is_returned: false }, local))
     }
 
     /// Calls `look` with the local transaction of each idle branch, oldest first, until it returns a value.
@@ -116,7 +116,7 @@ impl<L> Registry<L> {
 
     /// Removes a branch from the machine, so that its first hook can prepare or abort it. If the program still uses the
     /// branch, it can no longer hand its work back.
-    pub(crate) fn take(&self, id: TransactionId, branch: BranchId) -> Option<State<L>> {
+    pub(crate) fn take(&self, id: TransactionId, branch: BranchId) -> Option<BranchState<L>> {
         self.with(id, |record| record.access.take(branch))
     }
 
@@ -127,7 +127,7 @@ impl<L> Registry<L> {
 
     /// Asks for the turn of a transaction at this resource. The request keeps its place in the queue until it is dropped. It is
     /// within the savepoint of this resource that is around the calling code, if there is one.
-    pub(crate) fn ask(self: &Arc<Self>, id: TransactionId, mut asker: Asker<Caller>) -> Request<L> {
+    pub(crate) fn ask(self: &Arc<Self>, id: TransactionId, mut asker: Asker<Caller>) -> TurnRequest<L> {
         let mut records = self.0.lock();
         records.last_request += 1;
         let request = RequestId(records.last_request);
@@ -139,7 +139,7 @@ impl<L> Registry<L> {
         record.owners.extend(Owner::current().map(|owner| (request, owner)));
         let has_turn = record.access.ask(request, asker);
 
-        Request { registry: Arc::clone(self), id, number: request, was_queued: !has_turn }
+        TurnRequest { registry: Arc::clone(self), id, number: request, was_queued: !has_turn }
     }
 
     /// Runs `act` on the record of a transaction, and removes the record if that leaves it empty. Without a record, the result is
@@ -160,7 +160,7 @@ impl<L> Registry<L> {
 
 /// A guard for a branch that the program is using. Dropping the guard reports [`Event::Drop`] to the state machine.
 #[must_use = "dropped, the branch may vote no"]
-pub(crate) struct InUse<L> {
+pub(crate) struct BranchInUse<L> {
     registry: Arc<Registry<L>>,
     id: TransactionId,
     branch: BranchId,
@@ -169,7 +169,7 @@ pub(crate) struct InUse<L> {
     is_returned: bool,
 }
 
-impl<L> InUse<L> {
+impl<L> BranchInUse<L> {
     pub(crate) fn branch(&self) -> BranchId {
         self.branch
     }
@@ -229,7 +229,7 @@ impl<L> InUse<L> {
     }
 }
 
-impl<L> Drop for InUse<L> {
+impl<L> Drop for BranchInUse<L> {
     fn drop(&mut self) {
         if !self.is_returned {
             self.handle(Event::Drop);
@@ -239,7 +239,7 @@ impl<L> Drop for InUse<L> {
 
 /// A request for the turn to use a transaction's branch at a resource. It first waits in the queue, and then holds the
 /// turn. Dropping it leaves the queue, or passes the turn on.
-pub(crate) struct Request<L> {
+pub(crate) struct TurnRequest<L> {
     registry: Arc<Registry<L>>,
     id: TransactionId,
     number: RequestId,
@@ -250,7 +250,7 @@ pub(crate) struct Request<L> {
 #[derive(Debug)]
 pub(crate) struct TooLate;
 
-impl<L> Request<L> {
+impl<L> TurnRequest<L> {
     /// Waits for the turn, at most until the deadline of the context.
     pub(crate) async fn wait(&self, context: &Context, is_statement: bool) -> Result<(), TooLate> {
         // Most requests get their turn at once. Box the waiting future, so that its timer does not enlarge the futures
@@ -341,7 +341,7 @@ impl<L> Request<L> {
     }
 }
 
-impl<L> Drop for Request<L> {
+impl<L> Drop for TurnRequest<L> {
     fn drop(&mut self) {
         let next = self.registry.with(self.id, |record| {
             record.wakers.retain(|(request, _)| *request != self.number);
@@ -388,13 +388,13 @@ impl<L> fmt::Debug for Registry<L> {
     }
 }
 
-impl<L> fmt::Debug for InUse<L> {
+impl<L> fmt::Debug for BranchInUse<L> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("InUse").field("branch", &self.branch).finish_non_exhaustive()
     }
 }
 
-impl<L> fmt::Debug for Request<L> {
+impl<L> fmt::Debug for TurnRequest<L> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Request").field("number", &self.number).finish_non_exhaustive()
     }

@@ -5,7 +5,7 @@ use pactum_core::vote::{AbortKind, AbortReason};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::{Access, Asker, Event, RequestId, Role, State};
+use super::{Access, Asker, BranchState, Event, RequestId, Role};
 
 const BRANCH: BranchId = BranchId::new(1);
 
@@ -17,8 +17,8 @@ fn refusal() -> AbortReason {
     AbortReason::new(AbortKind::VotedNo, "no")
 }
 
-fn states() -> [State<u64>; 7] {
-    use State::{Abandoned, Begun, Failed, Idle, Left, Lost, Working};
+fn states() -> [BranchState<u64>; 7] {
+    use BranchState::{Abandoned, Begun, Failed, Idle, Left, Lost, Working};
     [Begun, Working, Idle(1), Left, Lost, Abandoned, Failed(refusal())]
 }
 
@@ -73,11 +73,11 @@ fn the_table_of_votes_describes_the_code() {
 
 #[test]
 fn a_no_names_the_resource_and_what_was_forgotten() {
-    for (state, says) in [(State::<()>::Lost, "enlist()"), (State::Working, "in progress")] {
+    for (state, says) in [(BranchState::<()>::Lost, "enlist()"), (BranchState::Working, "in progress")] {
         let reason = state.for_vote(&bank()).unwrap_err();
         assert!(reason.message.contains("bank-b") && reason.message.contains(says), "{reason}");
     }
-    assert_eq!(State::<()>::Failed(refusal()).for_vote(&bank()), Err(refusal()));
+    assert_eq!(BranchState::<()>::Failed(refusal()).for_vote(&bank()), Err(refusal()));
 }
 
 #[test]

@@ -12,10 +12,10 @@ use pactum_core::id::{Branch, ResourceName};
 use pactum_core::participant::{BranchKey, Event};
 use pactum_core::vote::Evidence;
 
-use super::Driver;
+use super::CoreDriver;
 
 #[derive(Debug, Default)]
-pub(super) struct Found {
+pub(super) struct FoundBranches {
     /// The branches that a scan has reported in the current round of the participant's event loop. An inquiry about
     /// these can be sent at once.
     pub(super) fresh: BTreeSet<BranchKey>,
@@ -23,7 +23,7 @@ pub(super) struct Found {
     postponed: BTreeMap<BranchKey, (Branch, Evidence)>,
 }
 
-impl Driver {
+impl CoreDriver {
     pub(super) fn found(&mut self, event: Event) {
         if let Event::FoundPrepared { id, branch, evidence } = &event {
             let key = BranchKey { id: *id, branch: branch.id };

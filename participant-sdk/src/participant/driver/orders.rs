@@ -11,13 +11,13 @@ use tokio::time::Instant;
 use tracing::field::Empty;
 use tracing::{Span, debug, error, error_span, warn};
 
-use super::Driver;
+use super::CoreDriver;
 use crate::participant::hooks::{Due, Hook};
 use crate::participant::resource::BranchContext;
 use crate::participant::streams::batch::Outgoing;
 use crate::participant::streams::wire;
 
-impl Driver {
+impl CoreDriver {
     pub(super) fn carry_out(&mut self) {
         loop {
             while let Some(command) = self.core.poll_command() {

@@ -9,7 +9,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 
 use super::failures::Failures;
-use super::probes::Fitness;
+use super::probes::HealthProbes;
 use crate::context::Context;
 use crate::transport::patience::Patience;
 
@@ -31,18 +31,18 @@ impl Availabilities {
 /// name it.
 #[derive(Debug, Default)]
 pub struct Availability {
-    pub(in crate::participant) state: watch::Sender<State>,
+    pub(in crate::participant) state: watch::Sender<AvailabilityState>,
     /// Asks for the next ping to begin now.
     pub(in crate::participant) ping_wanted: Notify,
     /// The transactions whose work holds a connection to the resource.
     users: Mutex<BTreeMap<u64, Context>>,
     last_user: AtomicU64,
     pub(crate) failures: Failures,
-    pub(crate) fitness: Fitness,
+    pub(crate) health_probes: HealthProbes,
 }
 
 #[derive(Debug, Default)]
-pub(in crate::participant) struct State {
+pub(in crate::participant) struct AvailabilityState {
     /// A sentence that names the resource and its problem. It is set once pings have failed for long enough to count as
     /// an outage.
     pub(in crate::participant) outage: Option<Arc<str>>,
@@ -66,7 +66,7 @@ impl Availability {
         // Wait for two failed pings, because the first may have begun before this call, and before the resource came
         // back.
         let enough = changes.borrow().failed_pings + 2;
-        let is_settled = |state: &State| {
+        let is_settled = |state: &AvailabilityState| {
             self.ping_wanted.notify_one();
             state.outage.is_none() || state.is_silent || state.failed_pings >= enough
         };
@@ -98,10 +98,10 @@ impl Availability {
 
     /// Registers the transaction as a user of the resource. Until the returned guard is dropped, an outage of the
     /// resource [interrupts](Context::interrupt) the transaction.
-    pub(crate) fn used_by(self: &Arc<Self>, context: &Context) -> InUse {
+    pub(crate) fn used_by(self: &Arc<Self>, context: &Context) -> ResourceUse {
         let user = self.last_user.fetch_add(1, Ordering::Relaxed);
         self.users().insert(user, context.clone());
-        InUse { availability: Arc::clone(self), user }
+        ResourceUse { availability: Arc::clone(self), user }
     }
 
     pub(in crate::participant) fn interrupt_users(&self, outage: &str) {
@@ -111,7 +111,6 @@ impl Availability {
         }
     }
 
-    /// Locks the map of users and ignores poisoning, since no code that holds the lock can panic.
     fn users(&self) -> MutexGuard<'_, BTreeMap<u64, Context>> {
         self.users.lock()
     }
@@ -120,12 +119,12 @@ impl Availability {
 /// A guard that keeps a transaction registered as a user of the resource, so that an outage interrupts it. Made by
 /// [`Availability::used_by`].
 #[derive(Debug)]
-pub(crate) struct InUse {
+pub(crate) struct ResourceUse {
     availability: Arc<Availability>,
     user: u64,
 }
 
-impl Drop for InUse {
+impl Drop for ResourceUse {
     fn drop(&mut self) {
         // The variable keeps the context until the lock is released, because dropping a context can run further code.
         let _context = self.availability.users().remove(&self.user);

@@ -20,7 +20,7 @@ use super::availability::Availability;
 use super::checks::cannot_take_part;
 use crate::participant::erased::DynResource;
 use crate::participant::hooks::caught;
-use crate::participant::state::Shared;
+use crate::participant::state::ParticipantState;
 
 /// The shortest pause after a failed ping. Each waiting request asks for a fresh ping, and without this pause they
 /// would flood a server that is just starting.
@@ -33,27 +33,27 @@ const NO_ANSWER: &str = "it does not answer";
 
 struct Pinger<'a> {
     resource: &'a dyn DynResource,
-    shared: &'a Shared,
+    shared: &'a ParticipantState,
     availability: Arc<Availability>,
 }
 
 /// Runs until the participant stops.
-pub(crate) async fn run(resource: Arc<dyn DynResource>, shared: Arc<Shared>) {
+pub(crate) async fn run(resource: Arc<dyn DynResource>, shared: Arc<ParticipantState>) {
     let availability = shared.availabilities.of(resource.name());
     let probe = || async { caught(resource.why_unfit()).await?.map_err(|error| error.to_string()) };
-    let watching = join(watch_over(&*resource, &shared), availability.fitness.keep_probing(probe));
+    let watching = join(watch_over(&*resource, &shared), availability.health_probes.keep_probing(probe));
     shared.stop.run_until_cancelled(watching).await;
     // The participant has stopped. Clear any declared outage, because no further ping would ever end it.
     availability.state.send_modify(|state| state.outage = None);
 }
 
-async fn watch_over(resource: &dyn DynResource, shared: &Shared) {
+async fn watch_over(resource: &dyn DynResource, shared: &ParticipantState) {
     let pinger = Pinger { resource, shared, availability: shared.availabilities.of(resource.name()) };
     loop {
         sleep(PING_INTERVAL.get()).await;
         // Coordinators ask only one copy of a service for its problems, so the others speak up.
         let mut reports = pinger.availability.failures.take(resource.name());
-        reports.extend(pinger.availability.fitness.problem().map(|it| cannot_take_part(resource, &it)));
+        reports.extend(pinger.availability.health_probes.problem().map(|it| cannot_take_part(resource, &it)));
         timeout(PING_USUAL.get(), shared.connections.report(shared.instance, reports)).await.ok();
 
         let problem = watch::Sender::new(String::from(NO_ANSWER));
@@ -118,7 +118,7 @@ impl Pinger<'_> {
             // Keep new requests waiting until the coordinators know that the resource is back. A coordinator that still
             // thinks it is down would abort their branches.
             state.send_modify(|state| state.is_silent = false);
-            self.availability.fitness.trust();
+            self.availability.health_probes.trust();
             self.report("").await;
             state.send_modify(|state| state.outage = None);
             tracing::info!(resource = %self.resource.name(), "a resource is back");

@@ -16,9 +16,9 @@ use crate::transport::here::Connection;
 
 /// The connection of each open stream, unless its coordinator knows no reports.
 #[derive(Debug, Default)]
-pub(crate) struct Connections(Mutex<BTreeMap<SessionId, Connection>>);
+pub(crate) struct ReportConnections(Mutex<BTreeMap<SessionId, Connection>>);
 
-impl Connections {
+impl ReportConnections {
     pub(in crate::participant) fn lock(&self) -> MutexGuard<'_, BTreeMap<SessionId, Connection>> {
         self.0.lock()
     }

@@ -24,7 +24,7 @@ use tracing::{Instrument as _, Span};
 use super::{DynResource, Hook, run};
 use crate::observe::Observer;
 use crate::participant::resource::BranchContext;
-use crate::participant::state::{CallContexts, Input, Shared};
+use crate::participant::state::{CallContexts, Input, ParticipantState};
 use crate::participant::tasks::Tasks;
 
 /// The most prepare hooks of one resource at a time. Commits and aborts are not limited, because a prepare may
@@ -58,7 +58,7 @@ pub(crate) struct Runner {
 }
 
 impl Runner {
-    pub(crate) fn new(resource: Arc<dyn DynResource>, shared: &Shared, tasks: Tasks) -> Self {
+    pub(crate) fn new(resource: Arc<dyn DynResource>, shared: &ParticipantState, tasks: Tasks) -> Self {
         let (observer, calls, inputs) =
             (shared.observer.clone(), shared.calls.clone(), shared.inputs.clone());
         let prepares = Arc::new(Semaphore::new(PREPARES_MAX));

@@ -24,10 +24,10 @@ use crate::error::BoxError;
 use crate::participant::erased::DynResource;
 use crate::participant::hooks::caught;
 use crate::participant::resource::BranchContext;
-use crate::participant::state::Shared;
+use crate::participant::state::ParticipantState;
 
 /// Sweeps until the participant stops.
-pub(crate) async fn run(resource: Arc<dyn DynResource>, shared: Arc<Shared>) {
+pub(crate) async fn run(resource: Arc<dyn DynResource>, shared: Arc<ParticipantState>) {
     let sweeping = async {
         let mut earlier = BTreeSet::new();
         loop {
@@ -51,7 +51,10 @@ pub(crate) async fn run(resource: Arc<dyn DynResource>, shared: Arc<Shared>) {
 
 /// Returns the branches whose evidence no attached coordinator needs. Every coordinator is asked, because an undecided
 /// transaction is known only to the coordinator at which it began.
-async fn needless(resource: &dyn DynResource, shared: &Shared) -> Result<BTreeSet<PreparedName>, BoxError> {
+async fn needless(
+    resource: &dyn DynResource,
+    shared: &ParticipantState,
+) -> Result<BTreeSet<PreparedName>, BoxError> {
     let coordinators = shared.connections.all();
     let Some(cluster) = shared.cluster().filter(|_| !coordinators.is_empty()) else {
         return Ok(BTreeSet::new());

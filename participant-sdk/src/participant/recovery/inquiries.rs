@@ -11,7 +11,7 @@ use pactum_core::participant::BranchKey;
 use pactum_core::vote::Evidence;
 use tracing::error;
 
-use crate::participant::state::Shared;
+use crate::participant::state::ParticipantState;
 use crate::participant::streams::status::Quarantined;
 
 /// A coordinator only says that a branch is in quarantine, not why.
@@ -32,11 +32,11 @@ struct Inquiry {
 #[derive(Debug)]
 pub(in crate::participant) struct Inquiries {
     asked: BTreeMap<BranchKey, Inquiry>,
-    shared: Arc<Shared>,
+    shared: Arc<ParticipantState>,
 }
 
 impl Inquiries {
-    pub(in crate::participant) fn new(shared: Arc<Shared>) -> Self {
+    pub(in crate::participant) fn new(shared: Arc<ParticipantState>) -> Self {
         Self { asked: BTreeMap::new(), shared }
     }
 

@@ -16,7 +16,7 @@ use crate::observe::{Observer, Step};
 use crate::participant::erased::DynResource;
 use crate::participant::hooks::caught;
 use crate::participant::resource::PreparedBranch;
-use crate::participant::state::{Input, Shared};
+use crate::participant::state::{Input, ParticipantState};
 
 /// The most branches in one input, so that a long list does not hold up the driver's messages.
 const FOUND_MAX: usize = 256;
@@ -24,7 +24,7 @@ const FOUND_MAX: usize = 256;
 /// Scans after each attach, and then once in each interval, until the participant stops.
 pub(crate) async fn run(
     resource: Arc<dyn DynResource>,
-    shared: Arc<Shared>,
+    shared: Arc<ParticipantState>,
     interval: Duration,
     observer: Observer,
 ) {
@@ -75,7 +75,7 @@ pub(crate) async fn list(
     }
 }
 
-async fn scan(resource: &dyn DynResource, shared: &Shared, observer: &Observer) -> Vec<Input> {
+async fn scan(resource: &dyn DynResource, shared: &ParticipantState, observer: &Observer) -> Vec<Input> {
     let name = resource.name();
     let Some(cluster) = shared.cluster() else { return Vec::new() };
     let found = match list(resource, &cluster).await {
@@ -112,7 +112,6 @@ async fn scan(resource: &dyn DynResource, shared: &Shared, observer: &Observer) 
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
-    use std::sync::Mutex;
     use std::sync::atomic::AtomicU64;
 
     use pactum_core::coordinator::Operation;
@@ -122,6 +121,8 @@ mod tests {
     use tokio::sync::{mpsc, watch};
     use tokio::time::{Instant, timeout};
     use tokio_util::sync::CancellationToken;
+
+    use parking_lot::Mutex;
 
     use super::*;
     use crate::participant::resource::{BranchContext, HookError, Prepared, Registration, Resource};
@@ -160,8 +161,8 @@ mod tests {
         }
     }
 
-    fn shared(inputs: mpsc::Sender<Input>) -> Arc<Shared> {
-        Arc::new(Shared {
+    fn shared(inputs: mpsc::Sender<Input>) -> Arc<ParticipantState> {
+        Arc::new(ParticipantState {
             instance: InstanceId::NIL,
             inputs,
             cluster: watch::Sender::new(Some(Cluster::new("c").unwrap())),
@@ -179,7 +180,7 @@ mod tests {
             calls: crate::participant::state::CallContexts::default(),
             reported: crate::participant::lock_waits::reported::Reported::default(),
             availabilities: crate::participant::health::availability::Availabilities::default(),
-            connections: crate::participant::health::reports::Connections::default(),
+            connections: crate::participant::health::reports::ReportConnections::default(),
             observer: Observer::default(),
             failure: std::sync::OnceLock::new(),
             stop: CancellationToken::new(),
@@ -192,7 +193,7 @@ mod tests {
         let (shared, began) = (shared(inputs), Instant::now());
         let seen = Arc::new(Mutex::new(Vec::new()));
         let at = Arc::clone(&seen);
-        let observer = Observer::new(move |_| at.lock().unwrap().push(began.elapsed()));
+        let observer = Observer::new(move |_| at.lock().push(began.elapsed()));
         let resource = Arc::new(Empty(ResourceName::new("bank").unwrap()));
         let attaching = Arc::clone(&shared);
         let attaches = async move {
@@ -204,7 +205,7 @@ mod tests {
         };
         let running = run(resource, shared, interval, observer);
         assert!(timeout(until, async { tokio::join!(running, attaches) }).await.is_err());
-        seen.lock().unwrap().clone()
+        seen.lock().clone()
     }
 
     #[tokio::test(start_paused = true)]

@@ -23,14 +23,14 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use super::status::{SessionState, SessionStatus};
-use super::stream::{End, Stream};
+use super::stream::{Stream, StreamEnd};
 use super::wire::{self, Clock, Welcome};
 use crate::observe::Observer;
 use crate::participant::erased::DynResource;
 use crate::participant::health::checks::{Checked, check_all};
 use crate::participant::health::reports::report;
 use crate::participant::resource::Registration;
-use crate::participant::state::Shared;
+use crate::participant::state::ParticipantState;
 use crate::transport::endpoint::Target;
 
 /// Shortest and longest pause before attaching again. Jitter keeps participants from attaching at the same
@@ -53,7 +53,7 @@ pub(in crate::participant) struct Attachment {
     pub(in crate::participant) target: Target,
     pub(in crate::participant) connect_timeout: Duration,
     pub(in crate::participant) resources: Arc<[Arc<dyn DynResource>]>,
-    pub(in crate::participant) shared: Arc<Shared>,
+    pub(in crate::participant) shared: Arc<ParticipantState>,
     pub(in crate::participant) clock: Clock,
     pub(in crate::participant) observer: Observer,
     /// Cancelled when this attachment should end, alone or with the participant.
@@ -100,10 +100,10 @@ impl Attachment {
                     said = None;
                     let end = self.serve(stream, left_out, &mut led_to).await;
                     // Do not reset the pause if streams end each other, or end as soon as they are open.
-                    if since.elapsed() >= REATTACH_DELAY_MAX && !matches!(end, End::Superseded(_)) {
+                    if since.elapsed() >= REATTACH_DELAY_MAX && !matches!(end, StreamEnd::Superseded(_)) {
                         delays = Delays::new();
                     }
-                    if let End::Again(name, registration) = end {
+                    if let StreamEnd::Again(name, registration) = end {
                         info!(address = self.address, resource = %name, "attaching again to add a missing resource");
                         just_passed = passed;
                         just_passed.insert(name, registration);
@@ -114,9 +114,9 @@ impl Attachment {
                 Err(end) => end,
             };
             let (problem, superseded) = match end {
-                End::Stopped | End::Again(..) => return,
-                End::Broken(problem) => (problem, false),
-                End::Superseded(problem) => (problem, true),
+                StreamEnd::Stopped | StreamEnd::Again(..) => return,
+                StreamEnd::Broken(problem) => (problem, false),
+                StreamEnd::Superseded(problem) => (problem, true),
             };
             // Warn only once during a long outage, and not at a shutdown.
             if said.as_ref() == Some(&problem) || self.target.is_stopping() {
@@ -202,18 +202,18 @@ impl Attachment {
     }
 
     /// Checks the resources. If none passes, this tells the coordinator why.
-    async fn check(&self, just_passed: BTreeMap<ResourceName, Registration>) -> Result<Checked, End> {
+    async fn check(&self, just_passed: BTreeMap<ResourceName, Registration>) -> Result<Checked, StreamEnd> {
         let checked = check_all(&self.resources, just_passed).await;
         if checked.passed.is_empty() {
             if let Ok(Ok(connection)) = timeout(self.connect_timeout, self.target.connect()).await {
                 report(connection, self.shared.instance, checked.reports).await;
             }
-            return Err(End::Broken(checked.problem));
+            return Err(StreamEnd::Broken(checked.problem));
         }
         Ok(checked)
     }
 
-    async fn open(&self, checked: Checked) -> Result<(Stream, Checked), End> {
+    async fn open(&self, checked: Checked) -> Result<(Stream, Checked), StreamEnd> {
         self.shared.lock_registrations().extend(checked.passed.clone());
         let committed = self.shared.lock_committed().clone();
         let hello = wire::hello(self.shared.instance, &checked.passed, self.shared.cluster(), committed);
@@ -221,9 +221,11 @@ impl Attachment {
         let opening = Stream::open(&self.target, hello, session, self.clock, &self.stop);
         let stream = match timeout(self.connect_timeout, opening).await {
             Ok(opened) => opened?,
-            Err(_elapsed) => return Err(End::Broken(String::from("no answer within the connect timeout"))),
+            Err(_elapsed) => {
+                return Err(StreamEnd::Broken(String::from("no answer within the connect timeout")));
+            }
         };
-        self.check_cluster(&stream.welcome).map_err(End::Broken)?;
+        self.check_cluster(&stream.welcome).map_err(StreamEnd::Broken)?;
         Ok((stream, checked))
     }
 

@@ -21,7 +21,7 @@ use super::status::SessionStatus;
 use super::wire::Clock;
 use crate::observe::Observer;
 use crate::participant::erased::DynResource;
-use crate::participant::state::{Input, Shared};
+use crate::participant::state::{Input, ParticipantState};
 use crate::participant::tasks::Tasks;
 use crate::transport::endpoint::Target;
 use crate::transport::members::{Dialer, MEMBERS_MAX, Member};
@@ -34,7 +34,7 @@ const LOOK_AGAIN: Duration = Duration::from_secs(5);
 pub(crate) struct Sessions {
     pub(crate) connect_timeout: Duration,
     pub(crate) resources: Arc<[Arc<dyn DynResource>]>,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<ParticipantState>,
     pub(crate) clock: Clock,
     pub(crate) observer: Observer,
     pub(crate) tasks: Tasks,

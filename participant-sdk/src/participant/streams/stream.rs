@@ -56,7 +56,7 @@ pub(in crate::participant) struct Stream {
 }
 
 /// Why a stream ended or could not be opened.
-pub(in crate::participant) enum End {
+pub(in crate::participant) enum StreamEnd {
     /// The participant is stopping.
     Stopped,
     /// A resource that was left out has passed its check.
@@ -67,7 +67,7 @@ pub(in crate::participant) enum End {
     Superseded(String),
 }
 
-impl From<tonic::Status> for End {
+impl From<tonic::Status> for StreamEnd {
     fn from(status: tonic::Status) -> Self {
         let problem = chain(&status);
         if ErrorFacts::from_status(&status).known() == Some(ErrorCode::StreamSuperseded) {
@@ -77,8 +77,8 @@ impl From<tonic::Status> for End {
     }
 }
 
-fn broken(problem: impl Into<String>) -> End {
-    End::Broken(problem.into())
+fn broken(problem: impl Into<String>) -> StreamEnd {
+    StreamEnd::Broken(problem.into())
 }
 
 impl Stream {
@@ -89,9 +89,9 @@ impl Stream {
         session: SessionId,
         clock: Clock,
         stop: &CancellationToken,
-    ) -> Result<Self, End> {
+    ) -> Result<Self, StreamEnd> {
         let opening = async {
-            let connection = stop.run_until_cancelled(target.connect()).await.ok_or(End::Stopped)?;
+            let connection = stop.run_until_cancelled(target.connect()).await.ok_or(StreamEnd::Stopped)?;
 
             // A coordinator that gets the Hello must also hear of a stop, so its Welcome gets a moment.
             let given_up = async {
@@ -101,13 +101,13 @@ impl Stream {
             tokio::select! {
                 biased;
                 greeted = Self::greet(connection.map_err(broken)?, hello, session, clock) => greeted,
-                () = given_up => Err(End::Stopped),
+                () = given_up => Err(StreamEnd::Stopped),
             }
         };
         opening.await.map_err(|end| match end {
-            _ if stop.is_cancelled() => End::Stopped,
-            End::Broken(problem) => End::Broken(target.why(problem)),
-            end @ (End::Stopped | End::Again(..) | End::Superseded(_)) => end,
+            _ if stop.is_cancelled() => StreamEnd::Stopped,
+            StreamEnd::Broken(problem) => StreamEnd::Broken(target.why(problem)),
+            end @ (StreamEnd::Stopped | StreamEnd::Again(..) | StreamEnd::Superseded(_)) => end,
         })
     }
 
@@ -116,7 +116,7 @@ impl Stream {
         hello: v1::ParticipantMessage,
         session: SessionId,
         clock: Clock,
-    ) -> Result<Self, End> {
+    ) -> Result<Self, StreamEnd> {
         let (requests, outgoing) = mpsc::channel(BATCHES_AHEAD);
         requests.try_send(vec![hello.into()]).map_err(|error| broken(error.to_string()))?;
         let (headers, mut responses, _) = connection.attach(outgoing).await?.into_parts();
@@ -141,7 +141,7 @@ impl Attachment {
         stream: Stream,
         left_out: Vec<Arc<dyn DynResource>>,
         led_to: &mut Option<Incarnation>,
-    ) -> End {
+    ) -> StreamEnd {
         let Stream { session, connection, requests, mut responses, first, welcome, headers } = stream;
         self.shared.availabilities.patience.learn(&headers);
         info!(address = self.address, session = session.0, incarnation = ?welcome.incarnation, "attached to the coordinator");
@@ -149,7 +149,7 @@ impl Attachment {
         let attached = Input::Attached { session, place: self.place, welcome: welcome.clone(), outbox };
         if self.stop.is_cancelled() || self.shared.inputs.send(attached).await.is_err() {
             self.close(requests, responses, waiting, Vec::new()).await;
-            return End::Stopped;
+            return StreamEnd::Stopped;
         }
         self.shared.connections.lock().insert(session, connection.clone());
         *led_to = welcome.incarnation.or(*led_to);
@@ -169,7 +169,7 @@ impl Attachment {
                 break end;
             }
             tokio::select! {
-                () = &mut stopped => break End::Stopped,
+                () = &mut stopped => break StreamEnd::Stopped,
                 response = responses.try_next() => {
                     end = match response {
                         Ok(Some(response)) => {
@@ -184,7 +184,7 @@ impl Attachment {
                     if count == 0 {
                         // The driver closed its end. The coordinator reads too slowly, or the driver has stopped.
                         let slow = || broken("the coordinator reads too slowly");
-                        end = Some(if self.stop.is_cancelled() { End::Stopped } else { slow() });
+                        end = Some(if self.stop.is_cancelled() { StreamEnd::Stopped } else { slow() });
                     }
                 }
                 permit = requests.reserve(), if !(batch.is_empty() && taken.is_empty()) => match permit {
@@ -213,11 +213,11 @@ impl Attachment {
                         });
                     }
                 },
-                (name, registration) = &mut recheck => break End::Again(name, registration),
+                (name, registration) = &mut recheck => break StreamEnd::Again(name, registration),
             }
         };
         self.shared.connections.lock().remove(&session);
-        if matches!(end, End::Stopped | End::Again(..)) {
+        if matches!(end, StreamEnd::Stopped | StreamEnd::Again(..)) {
             self.close(requests, responses, waiting, batch).await;
         }
         self.shared.told.send_if_modified(|told| told.remove(&self.place).is_some());
@@ -247,14 +247,14 @@ impl Attachment {
         session: SessionId,
         messages: Vec<Result<Incoming, Malformed>>,
         led_to: &mut Option<Incarnation>,
-    ) -> Result<(), End> {
+    ) -> Result<(), StreamEnd> {
         let mut read = Vec::with_capacity(messages.len());
         let mut broken = None;
         for message in messages {
             match message {
                 Ok(Incoming::Welcome(welcome)) => {
                     if let Err(problem) = self.check_cluster(&welcome) {
-                        broken = Some(End::Broken(problem));
+                        broken = Some(StreamEnd::Broken(problem));
                         break;
                     }
                     *led_to = welcome.incarnation.or(*led_to);
@@ -269,7 +269,7 @@ impl Attachment {
         }
         if !read.is_empty() && self.shared.inputs.send(Input::Came { session, messages: read }).await.is_err()
         {
-            return Err(End::Stopped);
+            return Err(StreamEnd::Stopped);
         }
         broken.map_or(Ok(()), Err)
     }

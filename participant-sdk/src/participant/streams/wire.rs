@@ -96,12 +96,12 @@ pub(crate) enum Incoming {
     Overrule(operators::Overrule),
     SetDraining(bool),
     /// The coordinator refused one of our messages.
-    Refused(Refused),
+    Refused(RefusedMessage),
 }
 
 /// Describes a message that a coordinator refused.
 #[derive(Debug)]
-pub(crate) struct Refused {
+pub(crate) struct RefusedMessage {
     /// The message's kind, for example `vote`.
     pub(crate) kind: String,
     /// The transaction and branch in the message, if the coordinator could read them.
@@ -215,7 +215,7 @@ pub(crate) fn read(
             FromCoordinator::Examine(examine) => Incoming::Examine(operators::read_examine(examine)?),
             FromCoordinator::Overrule(overrule) => Incoming::Overrule(operators::read_overrule(overrule)?),
             FromCoordinator::SetDraining(set) => Incoming::SetDraining(set.draining),
-            FromCoordinator::Refused(refused) => Incoming::Refused(Refused {
+            FromCoordinator::Refused(refused) => Incoming::Refused(RefusedMessage {
                 kind: refused.kind,
                 id: refused.id.and_then(|id| id.try_into().ok()),
                 branch: refused.branch.and_then(|branch| branch.try_into().ok()),

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::guard::{CURSOR, Cursor, Guard, send_ahead};
-use super::held::Ended;
+use super::held::EndedSession;
 use super::opening::{Opening, READ_ONLY_PART, lock_timeout};
 use super::rollback::PlainRollback;
 use super::settings::{Before, Usual};
@@ -29,13 +29,13 @@ use crate::postgres::driver::{Message, Pooled, Session};
 use crate::postgres::owned::facts_of;
 use crate::postgres::owned::statements::Facts;
 use crate::postgres::sessions::sql::{Sql, abort_reason, code, one_row, run};
-use crate::postgres::state::Inner;
+use crate::postgres::state::PostgresDatabase;
 use crate::sql::ages::Age;
 use crate::sql::database::Local;
 use crate::sql::errors::{BranchError, local_failure};
 use crate::sql::limits::{bounded, limited};
 use crate::sql::options::{BeginOptions, Isolation};
-use crate::sql::pool::{self, Doubtful, InTransaction};
+use crate::sql::pool::{self, Doubtful, OpenSession};
 
 /// Asks whether the current transaction has written anything, whether it is read-only, and for its level.
 const AFTER_READER: &str = "SELECT (pg_current_xact_id_if_assigned() IS NOT NULL)::text, \
@@ -45,7 +45,7 @@ const AFTER_READER: &str = "SELECT (pg_current_xact_id_if_assigned() IS NOT NULL
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(crate) struct LocalTransaction {
-    session: InTransaction<PlainRollback>,
+    session: OpenSession<PlainRollback>,
     /// The name under which the branch will be prepared.
     pub(crate) name: PreparedName,
     /// The options of this local transaction. See [`Local::options`].
@@ -96,7 +96,7 @@ impl LocalTransaction {
     /// Begins a transaction on a connection of the pool, for work that ends at `deadline`. Dropping the
     /// future at any await does not harm the pool.
     pub(in crate::postgres) async fn begin(
-        inner: &Inner,
+        inner: &PostgresDatabase,
         name: &PreparedName,
         deadline: Instant,
         options: BeginOptions,
@@ -231,7 +231,7 @@ impl LocalTransaction {
     }
 
     /// The same after the message that prepared the branch.
-    pub(in crate::postgres) fn let_go_at_outcome(self, inner: &Inner) {
+    pub(in crate::postgres) fn let_go_at_outcome(self, inner: &PostgresDatabase) {
         let name = self.name.clone();
         if let Some(session) = self.ended() {
             inner.held.hold(&name, |commits| {
@@ -242,13 +242,13 @@ impl LocalTransaction {
         }
     }
 
-    fn ended(self) -> Option<Ended> {
+    fn ended(self) -> Option<EndedSession> {
         if self.session.how.is_spoiled {
             self.session.close();
             return None;
         }
         let (cancelling, is_idle) = (Arc::clone(&self.session.how.cancelling), self.then() != Then::Open);
-        Some(Ended { session: Doubtful::new(self.session.ended()), cancelling, is_idle })
+        Some(EndedSession { session: Doubtful::new(self.session.ended()), cancelling, is_idle })
     }
 }
 
@@ -404,7 +404,7 @@ impl Local for LocalTransaction {
 
 /// Begins a transaction on this connection.
 pub(crate) async fn begin_on(
-    inner: &Inner,
+    inner: &PostgresDatabase,
     connection: Box<dyn Pooled>,
     name: PreparedName,
     deadline: Instant,
@@ -454,7 +454,7 @@ pub(crate) async fn begin_on(
                 is_spoiled: false,
             };
 
-            let (session, age) = (InTransaction::new(beginning, how), inner.ages.begin(&name));
+            let (session, age) = (OpenSession::new(beginning, how), inner.ages.begin(&name));
             return Ok(LocalTransaction {
                 session,
                 name,

@@ -14,7 +14,7 @@ use crate::context::borrows::Watch;
 use crate::participant::resource::BranchContext;
 use crate::postgres::PostgresResource;
 use crate::postgres::driver::{BranchConnection, Driver, Lending, RawConnection};
-use crate::postgres::state::Inner;
+use crate::postgres::state::PostgresDatabase;
 use crate::sql::branch::Branch;
 use crate::sql::errors::BranchError;
 use crate::sql::handle::PostgresHandle;
@@ -29,7 +29,7 @@ impl PostgresResource {
         deprecated = "a handle runs statements only with Pactum's feature `executor`"
     )]
     pub fn on(&self, context: &Context) -> PostgresHandle {
-        PostgresHandle::new(Arc::<Inner>::clone(&self.inner), context, BeginOptions::new())
+        PostgresHandle::new(Arc::<PostgresDatabase>::clone(&self.inner), context, BeginOptions::new())
     }
 
     /// Like [`on`](Self::on), with options such as an isolation level.
@@ -38,7 +38,7 @@ impl PostgresResource {
         deprecated = "a handle runs statements only with Pactum's feature `executor`"
     )]
     pub fn on_with(&self, context: &Context, options: BeginOptions) -> PostgresHandle {
-        PostgresHandle::new(Arc::<Inner>::clone(&self.inner), context, options)
+        PostgresHandle::new(Arc::<PostgresDatabase>::clone(&self.inner), context, options)
     }
 }
 
@@ -146,18 +146,18 @@ impl PostgresBranch {
 // Not generic and not `async`, so that these futures are compiled once, in this crate.
 
 fn begin<'a>(
-    inner: &'a Arc<Inner>,
+    inner: &'a Arc<PostgresDatabase>,
     context: &'a Context,
     options: BeginOptions,
-) -> BoxFuture<'a, Result<Branch<Inner>, BranchError>> {
+) -> BoxFuture<'a, Result<Branch<PostgresDatabase>, BranchError>> {
     Box::pin(Branch::begin(inner, context, options))
 }
 
-fn enlist(branch: Branch<Inner>) -> BoxFuture<'static, Result<(), BranchError>> {
+fn enlist(branch: Branch<PostgresDatabase>) -> BoxFuture<'static, Result<(), BranchError>> {
     Box::pin(branch.enlist())
 }
 
-fn leave(branch: Branch<Inner>) -> BoxFuture<'static, ()> {
+fn leave(branch: Branch<PostgresDatabase>) -> BoxFuture<'static, ()> {
     Box::pin(branch.leave())
 }
 

@@ -23,9 +23,9 @@ use tokio::time::timeout;
 
 use crate::participant::resource::HookError;
 use crate::postgres::sessions::connections::Control;
-use crate::postgres::sessions::sql::{Identifier, Refused, Sql, code, column, is_lost, refusal, simple};
+use crate::postgres::sessions::sql::{Identifier, KnownError, Sql, code, column, is_lost, refusal, simple};
 use crate::postgres::sessions::warnings::unwarned;
-use crate::postgres::state::Inner;
+use crate::postgres::state::PostgresDatabase;
 use crate::sql::ending::{Ended, Failed, Verb};
 use crate::sql::errors::unsettled;
 use crate::sql::limits::bounded;
@@ -48,7 +48,11 @@ fn order(verb: Verb, name: &PreparedName) -> Sql {
 type Answer = (Ended, Arc<str>);
 
 /// Sends COMMIT PREPARED or ROLLBACK PREPARED.
-pub(crate) async fn attempt(inner: &Inner, name: &PreparedName, verb: Verb) -> Result<Answer, Failed> {
+pub(crate) async fn attempt(
+    inner: &PostgresDatabase,
+    name: &PreparedName,
+    verb: Verb,
+) -> Result<Answer, Failed> {
     // The semaphore is never closed.
     let _turn = inner.phase_two().turns.acquire().await;
     let _at_server = inner.phase_two().connections.long_turn().await;
@@ -59,7 +63,7 @@ pub(crate) async fn attempt(inner: &Inner, name: &PreparedName, verb: Verb) -> R
     Ok(ended)
 }
 
-async fn attempt_now(inner: &Inner, name: &PreparedName, verb: Verb) -> Result<Answer, Failed> {
+async fn attempt_now(inner: &PostgresDatabase, name: &PreparedName, verb: Verb) -> Result<Answer, Failed> {
     let mut control = inner.control().await.map_err(Failed::Refused)?;
     let result = {
         let mut answer = pin!(unwarned(control.session(), order(verb, name)));
@@ -97,13 +101,17 @@ async fn attempt_now(inner: &Inner, name: &PreparedName, verb: Verb) -> Result<A
 }
 
 /// Repeats an order on a new connection. `None` if another session is carrying it out.
-async fn repeat(inner: &Inner, name: &PreparedName, verb: Verb) -> Result<Option<Answer>, HookError> {
+async fn repeat(
+    inner: &PostgresDatabase,
+    name: &PreparedName,
+    verb: Verb,
+) -> Result<Option<Answer>, HookError> {
     let phase_two = inner.phase_two();
     let _one_at_a_time = phase_two.doubting.lock().await;
     let mut control = phase_two.connections.one_more().await?;
     let answer = timeout(END_SILENCE.get(), unwarned(control.session(), order(verb, name))).await;
     match answer {
-        Ok(Err(error)) if refusal(&error) == Some(Refused::Busy) => {
+        Ok(Err(error)) if refusal(&error) == Some(KnownError::Busy) => {
             control.answered();
             Ok(None)
         }
@@ -125,7 +133,7 @@ async fn judge(
         control.answered();
         return Ok((Ended::Done, place));
     };
-    if refusal(error) == Some(Refused::Missing) {
+    if refusal(error) == Some(KnownError::Missing) {
         control.answered();
         return Ok((Ended::Missing, place));
     }
@@ -177,7 +185,7 @@ async fn as_its_owner(mut control: Control, name: &PreparedName, verb: Verb) -> 
     .await;
     let done = match done {
         Ok(_) => Ok(Ended::Done),
-        Err(error) if refusal(&error) == Some(Refused::Missing) => Ok(Ended::Missing),
+        Err(error) if refusal(&error) == Some(KnownError::Missing) => Ok(Ended::Missing),
         Err(error) if code(&error).as_deref() == Some("42501") => {
             // A member of a superuser's role can become a superuser.
             let cure = if is_superuser {

@@ -10,7 +10,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use crate::participant::resource::HookError;
-use crate::postgres::sessions::connections::{Connections, Control, Task};
+use crate::postgres::sessions::connections::{Connections, Control, SessionPurpose};
 use crate::postgres::sessions::sql::Identifier;
 use crate::sql::limits::{limited, prompt};
 
@@ -43,7 +43,7 @@ impl PhaseTwo {
         let connections_max = connections_max.max(2);
         let turns = connections_max.saturating_sub(SPARE_CONNECTIONS).max(1);
         Self {
-            connections: Connections::like(pool, connections_max, Task::PhaseTwo { owner }.into()),
+            connections: Connections::like(pool, connections_max, SessionPurpose::PhaseTwo { owner }.into()),
             turns: Semaphore::new(turns as usize),
             doubting: tokio::sync::Mutex::default(),
         }

@@ -22,11 +22,11 @@ use crate::postgres::recovery::evidence::{self, Anchor, XidStatus};
 use crate::postgres::recovery::lookup;
 use crate::postgres::sessions::sql::{SYNCHRONOUS, Sql, is_lost, simple};
 use crate::postgres::sessions::warnings::unwarned;
-use crate::postgres::state::Inner;
-use crate::sql::ending::{Ended, Failed, Fate, Phase2, Verb};
+use crate::postgres::state::PostgresDatabase;
+use crate::sql::ending::{Ended, EvidenceOutcome, Failed, Phase2, Verb};
 use crate::sql::limits::bounded;
 
-impl Phase2 for Inner {
+impl Phase2 for PostgresDatabase {
     type Anchor = Anchor;
 
     const KIND: &'static str = "PostgreSQL";
@@ -57,23 +57,29 @@ impl Phase2 for Inner {
         control.conclude(found, "looking for the prepared branch").map_err(HookError::from)
     }
 
-    async fn fate(&self, name: &PreparedName, xid: u64, anchor: &Anchor) -> Result<Fate, HookError> {
+    async fn execution_outcome(
+        &self,
+        name: &PreparedName,
+        xid: u64,
+        anchor: &Anchor,
+    ) -> Result<EvidenceOutcome, HookError> {
         let mut control = self.control().await?;
         let looked = async {
-            let Seen { fate, holds } = see_fate(self, control.session(), name, xid, anchor).await?;
-            if !holds && fate != Fate::Elsewhere {
+            let ObservedOutcome { execution_outcome, holds } =
+                read_outcome(self, control.session(), name, xid, anchor).await?;
+            if !holds && execution_outcome != EvidenceOutcome::Elsewhere {
                 tracing::error!(
                     branch = %name, xid, ?anchor,
                     "the database was replaced or went back in time since the vote: the transaction id proves nothing"
                 );
             }
-            if fate == Fate::Committed {
+            if execution_outcome == EvidenceOutcome::Committed {
                 make_durable(control.session()).await?;
             }
-            Ok(fate)
+            Ok(execution_outcome)
         };
-        let fate = bounded(looked).await;
-        control.conclude(fate, "finding out how the branch ended").map_err(HookError::from)
+        let execution_outcome = bounded(looked).await;
+        control.conclude(execution_outcome, "finding out how the branch ended").map_err(HookError::from)
     }
 
     fn elsewhere(&self, name: &PreparedName, anchor: &Anchor) -> HookError {
@@ -102,43 +108,43 @@ impl Phase2 for Inner {
 
 /// What a session sees of an execution that is no longer prepared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Seen {
-    pub(crate) fate: Fate,
+pub(crate) struct ObservedOutcome {
+    pub(crate) execution_outcome: EvidenceOutcome,
     /// Whether the xid is still valid.
     pub(crate) holds: bool,
 }
 
 /// Finds out how an execution ended. A commit that is visible may not be durable yet.
-pub(crate) async fn see_fate(
-    inner: &Inner,
+pub(crate) async fn read_outcome(
+    inner: &PostgresDatabase,
     session: &mut PgConnection,
     name: &PreparedName,
     xid: u64,
     anchor: &Anchor,
-) -> Result<Seen, sqlx::Error> {
+) -> Result<ObservedOutcome, sqlx::Error> {
     let (status, now) = evidence::look_up(&mut *session, xid).await?;
     let holds = match &now {
         Some(now) => anchor.still_holds(now) || anchor.was_streamed(now, session).await?,
         None => false,
     };
     let elsewhere = now.is_some_and(|now| anchor.is_elsewhere(&now)) && !inner.replaces(&anchor.system);
-    let fate = match status {
-        XidStatus::Committed if holds => Fate::Committed,
-        XidStatus::Aborted if holds => Fate::Aborted,
-        XidStatus::InProgress if holds => Fate::InProgress,
+    let execution_outcome = match status {
+        XidStatus::Committed if holds => EvidenceOutcome::Committed,
+        XidStatus::Aborted if holds => EvidenceOutcome::Aborted,
+        XidStatus::InProgress if holds => EvidenceOutcome::InProgress,
         XidStatus::Committed
         | XidStatus::Aborted
         | XidStatus::InProgress
         | XidStatus::TooOld
         | XidStatus::NeverAssigned => match marker::witness(session, name, inner.keeps_witness()).await? {
             // The marker row was committed together with the data.
-            Some(true) => Fate::Committed,
-            Some(false) | None if elsewhere => Fate::Elsewhere,
-            Some(false) => Fate::Aborted,
-            None => Fate::Unprovable,
+            Some(true) => EvidenceOutcome::Committed,
+            Some(false) | None if elsewhere => EvidenceOutcome::Elsewhere,
+            Some(false) => EvidenceOutcome::Aborted,
+            None => EvidenceOutcome::Unprovable,
         },
     };
-    Ok(Seen { fate, holds })
+    Ok(ObservedOutcome { execution_outcome, holds })
 }
 
 /// Waits until a visible commit by another session cannot be lost.

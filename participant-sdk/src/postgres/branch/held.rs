@@ -10,7 +10,7 @@ use std::time::Instant;
 
 use pactum_core::id::PreparedName;
 use pactum_timers::sdk::{ROLLBACK_TIME_MAX, SESSION_HOLD_MAX};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 use crate::postgres::driver::Pooled;
@@ -18,14 +18,14 @@ use crate::sql::lock_waits::{Cancelling, Named, SessionName};
 use crate::sql::pool::Doubtful;
 
 /// A session whose branch is prepared or committed. Dropping it closes it.
-pub(crate) struct Ended {
+pub(crate) struct EndedSession {
     pub(super) session: Doubtful<Box<dyn Pooled>>,
     pub(super) cancelling: Arc<Cancelling>,
     /// Otherwise it is in an empty transaction.
     pub(super) is_idle: bool,
 }
 
-impl Ended {
+impl EndedSession {
     /// Returns the session to its pool.
     pub(super) fn release(self) {
         let Self { mut session, cancelling, is_idle } = self;
@@ -48,24 +48,20 @@ impl Ended {
 
 /// The sessions of one resource that wait for an outcome.
 #[derive(Default)]
-pub(crate) struct Held(Arc<Mutex<State>>);
+pub(crate) struct HeldSessions(Arc<Mutex<HeldSessionsState>>);
 
 type Release = Box<dyn FnOnce(bool) + Send>;
 
 #[derive(Default)]
-struct State {
+struct HeldSessionsState {
     sessions: HashMap<Named, (Instant, Release)>,
     has_sweeper: bool,
 }
 
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock()
-}
-
-impl Held {
+impl HeldSessions {
     /// `release` owns the session, and is told whether the transaction commits. Dropping it must close the session.
     pub(crate) fn hold(&self, name: &PreparedName, release: impl FnOnce(bool) + Send + 'static) {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         state.sessions.insert(SessionName::new(name).0, (Instant::now(), Box::new(release)));
         if !std::mem::replace(&mut state.has_sweeper, true) {
             tokio::spawn(sweep(Arc::downgrade(&self.0)));
@@ -74,7 +70,7 @@ impl Held {
 
     /// The branch's transaction is decided.
     pub(crate) fn end(&self, name: &PreparedName, commits: bool) {
-        let held = lock(&self.0).sessions.remove(&SessionName::new(name).0);
+        let held = self.0.lock().sessions.remove(&SessionName::new(name).0);
         if let Some((_, release)) = held {
             release(commits);
         }
@@ -82,11 +78,11 @@ impl Held {
 }
 
 /// Closes the sessions whose outcome is late, so that an outage of the coordinators does not use up the pool.
-async fn sweep(state: Weak<Mutex<State>>) {
+async fn sweep(state: Weak<Mutex<HeldSessionsState>>) {
     loop {
         sleep(SESSION_HOLD_MAX.get() / 4).await;
         let Some(state) = state.upgrade() else { return };
-        let mut state = lock(&state);
+        let mut state = state.lock();
         state.sessions.retain(|_, (since, _)| since.elapsed() < SESSION_HOLD_MAX.get());
         state.has_sweeper = !state.sessions.is_empty();
         if !state.has_sweeper {

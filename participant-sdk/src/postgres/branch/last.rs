@@ -30,7 +30,7 @@ use crate::postgres::driver::{Session, SqlError};
 use crate::postgres::recovery::evidence;
 use crate::postgres::sessions::sql::{Sql, abort_reason, is_lost, run};
 use crate::postgres::sessions::warnings::unwarned;
-use crate::postgres::state::{Inner, Open};
+use crate::postgres::state::{Open, PostgresDatabase};
 use crate::sql::database::Local as _;
 use crate::sql::limits::bounded;
 
@@ -112,7 +112,7 @@ pub(crate) fn before_commit(probe: &Probe, deadline: Instant) -> Sql {
 
 /// Runs the deferred constraints of checked work, if it may have any.
 pub(crate) async fn run_deferred(
-    inner: &Inner,
+    inner: &PostgresDatabase,
     session: &mut dyn Session,
     branch: &BranchContext,
     probe: &Probe,
@@ -143,7 +143,7 @@ pub(crate) fn offer(
 
 /// Rolls the branch back if it still waits. If it has got its record, that cannot be inserted any more, since the decision
 /// is abort.
-pub(crate) async fn withdraw(inner: &Inner, branch: &BranchContext) {
+pub(crate) async fn withdraw(inner: &PostgresDatabase, branch: &BranchContext) {
     inner.ages.abort(&branch.name);
     let branches =
         inner.settings().enlister.as_ref().and_then(crate::participant::enlister::Enlister::last_branches);
@@ -154,7 +154,7 @@ pub(crate) async fn withdraw(inner: &Inner, branch: &BranchContext) {
 
 /// Makes finished work on a connection of the pool the last branch, if it fits. Returns its evidence then.
 pub(crate) fn reserve(
-    inner: &Inner,
+    inner: &PostgresDatabase,
     branch: &BranchContext,
     probe: &Probe,
 ) -> Option<(Reservation, Evidence)> {
@@ -164,7 +164,7 @@ pub(crate) fn reserve(
 }
 
 /// Whether its role may write the log. This completes its probe.
-pub(crate) async fn has_rights(inner: &Inner, open: &mut Open) -> Result<bool, sqlx::Error> {
+pub(crate) async fn has_rights(inner: &PostgresDatabase, open: &mut Open) -> Result<bool, sqlx::Error> {
     let Some(decider) = &open.checked.decider else { return Ok(true) };
     let ability = bounded(inner.deciders.ability(decider, open.local.session())).await?;
     open.checked.knows_insert = ability == Ability::KnowsInsert;
@@ -173,7 +173,7 @@ pub(crate) async fn has_rights(inner: &Inner, open: &mut Open) -> Result<bool, s
 
 /// The vote of such work.
 pub(crate) async fn vote(
-    inner: &Inner,
+    inner: &PostgresDatabase,
     branch: &BranchContext,
     open: Open,
     (reservation, evidence): (Reservation, Evidence),

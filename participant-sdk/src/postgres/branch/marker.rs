@@ -18,9 +18,9 @@ use super::settings::milliseconds;
 use crate::participant::resource::HookError;
 use crate::postgres::driver::Answer;
 use crate::postgres::install::Tables;
-use crate::postgres::sessions::sql::{Refused, SYNCHRONOUS, Sql, guard, guarded_reason, is_lost, refusal};
+use crate::postgres::sessions::sql::{KnownError, SYNCHRONOUS, Sql, guard, guarded_reason, is_lost, refusal};
 use crate::postgres::sessions::warnings::{listen, unwarned};
-use crate::postgres::state::{Inner, Open};
+use crate::postgres::state::{Open, PostgresDatabase};
 use crate::sql::database::Local as _;
 use crate::sql::errors::unsettled;
 use crate::sql::limits::bounded;
@@ -78,7 +78,7 @@ fn above_floor(sql: Sql, gid: Gid) -> Sql {
 }
 
 /// Inserts the marker and commits. The branch's role may have no right to the marker table.
-pub(crate) fn commit_sql(sql: Sql, inner: &Inner, name: &PreparedName, other_role: bool) -> Sql {
+pub(crate) fn commit_sql(sql: Sql, inner: &PostgresDatabase, name: &PreparedName, other_role: bool) -> Sql {
     let mark = |sql: Sql| {
         let sql = above_floor(sql.text("SELECT ").text(SYNCHRONOUS).text(", 1/"), name.id.gid).text("; ");
         insert(sql, name, "true")
@@ -93,7 +93,7 @@ pub(crate) fn replicated(commit: &Answer) -> Result<(), AbortReason> {
     Err(AbortReason::new(AbortKind::LocalFailure, &message))
 }
 
-impl Register for Inner {
+impl Register for PostgresDatabase {
     async fn commit_open(&self, name: &PreparedName, open: Open) -> Result<(), AbortReason> {
         let Open { mut local, checked: probe } = open;
         let sql = probe.before_the_end(local.unguarded(), local.deadline);
@@ -140,7 +140,7 @@ impl Register for Inner {
 }
 
 /// The hook `settle`.
-pub(crate) async fn settle(inner: &Inner, name: &PreparedName) -> RegisterAnswer {
+pub(crate) async fn settle(inner: &PostgresDatabase, name: &PreparedName) -> RegisterAnswer {
     let Ok(mut control) = inner.control().await else {
         return RegisterAnswer::Unknown;
     };
@@ -152,7 +152,7 @@ pub(crate) async fn settle(inner: &Inner, name: &PreparedName) -> RegisterAnswer
         }
         Err(error) => {
             // The session may be inside a transaction. Close it.
-            if refusal(&error) != Some(Refused::Lock) {
+            if refusal(&error) != Some(KnownError::Lock) {
                 tracing::warn!(branch = %name, %error, "the marker could not be read");
             }
             RegisterAnswer::Unknown
@@ -232,7 +232,7 @@ pub(crate) async fn stands(
 
 /// Raises the floor to `gid`, then deletes the markers below it, oldest first. Returns the number of deleted
 /// rows.
-pub(crate) async fn forget_up_to(inner: &Inner, gid: Gid) -> Result<u64, HookError> {
+pub(crate) async fn forget_up_to(inner: &PostgresDatabase, gid: Gid) -> Result<u64, HookError> {
     let mut control = inner.control().await?;
     let raise = Sql::default()
         .text("BEGIN; SET LOCAL lock_timeout = ")

@@ -25,10 +25,10 @@ use crate::participant::resource::{BranchContext, HookError, Prepared};
 use crate::postgres::driver::{Answer, Session};
 use crate::postgres::recovery::evidence::{self, ANCHOR_POSITION, Anchor, XidStatus};
 use crate::postgres::sessions::sql::{
-    self, Refused, Sql, abort_reason, code, guard, guarded_reason, is_lost, run, simple,
+    self, KnownError, Sql, abort_reason, code, guard, guarded_reason, is_lost, run, simple,
 };
 use crate::postgres::sessions::warnings::listen;
-use crate::postgres::state::{Inner, Open};
+use crate::postgres::state::{Open, PostgresDatabase};
 use crate::sql::database::Local as _;
 use crate::sql::ending::undo_lost_prepare;
 use crate::sql::limits::bounded;
@@ -44,7 +44,7 @@ const TERMINATE: &str = concat!(
 
 /// The vote of a branch whose work is finished. With `room`, its connection may wait for the decision (`last.rs`).
 pub(crate) async fn prepare(
-    inner: &Inner,
+    inner: &PostgresDatabase,
     branch: &BranchContext,
     mut open: Open,
     room: Option<&Room>,
@@ -73,7 +73,7 @@ pub(crate) async fn prepare(
 /// A branch without changes may still have a NOTIFY, which no statement can tell. So it commits only after the transaction,
 /// where this process learns of that. Elsewhere it has got an xid, unless it is READ ONLY (`probe.rs`).
 async fn end_read_only(
-    inner: &Inner,
+    inner: &PostgresDatabase,
     mut local: LocalTransaction,
     probe: Probe,
 ) -> Result<Prepared, AbortReason> {
@@ -105,7 +105,7 @@ async fn end_read_only(
 
 /// Ends a branch that changed nothing. By COMMIT, so that its NOTIFYs are sent. The message begins with `start`.
 pub(crate) async fn commit_read_only(
-    inner: &Inner,
+    inner: &PostgresDatabase,
     session: &mut dyn Session,
     name: &PreparedName,
     (start, then): (Sql, Then),
@@ -117,7 +117,7 @@ pub(crate) async fn commit_read_only(
 }
 
 async fn prepare_open(
-    inner: &Inner,
+    inner: &PostgresDatabase,
     branch: &BranchContext,
     mut local: LocalTransaction,
     xid: u64,
@@ -135,7 +135,7 @@ async fn prepare_open(
 
 /// Ends the work after its PREPARE has failed, and returns the reason of the no vote.
 pub(crate) async fn give_up(
-    inner: &Inner,
+    inner: &PostgresDatabase,
     branch: &BranchContext,
     mut local: LocalTransaction,
     probe: &Probe,
@@ -156,7 +156,7 @@ pub(crate) async fn give_up(
 
 /// Sends the PREPARE, in a message that begins with `start`. Returns the evidence. After an error, call [`undo`].
 pub(crate) async fn send(
-    inner: &Inner,
+    inner: &PostgresDatabase,
     session: &mut dyn Session,
     branch: &BranchContext,
     (start, then): (Sql, Then),
@@ -171,7 +171,7 @@ pub(crate) async fn send(
 
 /// The result of [`send`], from the answer to a [`prepare_message`].
 pub(crate) async fn judge(
-    inner: &Inner,
+    inner: &PostgresDatabase,
     branch: &BranchContext,
     xid: u64,
     probe: &Probe,
@@ -190,7 +190,7 @@ pub(crate) async fn judge(
 /// Makes sure that a failed PREPARE left nothing prepared, and returns the reason of the no vote. Even a plain refusal may
 /// come from a statement after the PREPARE.
 pub(crate) async fn undo(
-    inner: &Inner,
+    inner: &PostgresDatabase,
     branch: &BranchContext,
     probe: &Probe,
     error: &sqlx::Error,
@@ -211,7 +211,7 @@ fn read_prepared(probe: &Probe, answer: &Answer) -> Result<Anchor, sqlx::Error> 
 
 /// Whether a PREPARE with a warning is durable. The warning may come from a deferred trigger, or a wait for a
 /// standby was cancelled. Once a later write of our own is replicated, the PREPARE is as well.
-pub(crate) async fn confirmed(inner: &Inner, branch: &BranchContext, warning: &str) -> bool {
+pub(crate) async fn confirmed(inner: &PostgresDatabase, branch: &BranchContext, warning: &str) -> bool {
     tracing::debug!(branch = %branch.name, warning, "the server answered PREPARE TRANSACTION with a warning");
     let writing = async {
         let mut control = inner.control().await?;
@@ -224,7 +224,7 @@ pub(crate) async fn confirmed(inner: &Inner, branch: &BranchContext, warning: &s
 pub(crate) fn prepare_message(
     sql: Sql,
     then: Then,
-    inner: &Inner,
+    inner: &PostgresDatabase,
     name: &PreparedName,
     probe: &Probe,
 ) -> Sql {
@@ -251,7 +251,7 @@ pub(crate) fn prepare_message(
 /// Returns true when nothing is prepared and nothing can be any more. `lingering` is the server
 /// process that may still be working on the PREPARE. If the `xid` was in the lost answer, the process is found by its name.
 async fn undo_once(
-    inner: &Inner,
+    inner: &PostgresDatabase,
     name: &PreparedName,
     xid: Option<u64>,
     lingering: Option<i32>,
@@ -272,9 +272,9 @@ async fn undo_once(
             return match simple(control.session(), sql).await {
                 Ok(_) => Ok(true),
                 Err(error) => match sql::refusal(&error) {
-                    Some(Refused::Missing) => Ok(true),
-                    Some(Refused::Busy) => Ok(false),
-                    Some(Refused::Exists | Refused::Lock) | None => Err(error),
+                    Some(KnownError::Missing) => Ok(true),
+                    Some(KnownError::Busy) => Ok(false),
+                    Some(KnownError::Exists | KnownError::Lock) | None => Err(error),
                 },
             };
         }

@@ -21,7 +21,7 @@ use crate::postgres::sessions::backend::{Backend, kept_backend};
 use crate::postgres::sessions::hex::{Hex, to_hex};
 use crate::postgres::sessions::notices::{saw, waits_for_standby};
 use crate::postgres::sessions::sql::{Sql, guarded_reason, one_row};
-use crate::postgres::state::Inner;
+use crate::postgres::state::PostgresDatabase;
 use crate::sql::database::Local as _;
 use crate::sql::limits::limited;
 
@@ -98,7 +98,7 @@ impl Probe {
 /// What is known of a local transaction from its begin.
 #[derive(Clone, Copy, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "they do not depend on each other")]
-pub(crate) struct Work<'a> {
+pub(crate) struct ProbeInput<'a> {
     pub(crate) name: &'a PreparedName,
     pub(crate) is_read_only: bool,
     /// The session's server process, if that need not be read.
@@ -119,7 +119,7 @@ pub(crate) struct Work<'a> {
 
 /// Why a branch must vote no.
 #[derive(Debug)]
-pub(crate) struct Unfit {
+pub(crate) struct ProbeFailure {
     pub(crate) reason: AbortReason,
     /// Its session leads to another server than the connections that end branches.
     is_elsewhere: bool,
@@ -178,7 +178,7 @@ const PROBE_BESIDE_LOG: &str = probe_beside_log!(work_fits_record!(), parsed_at!
 const PROBE_ALL_BESIDE_LOG: &str = probe_beside_log!(may_insert_record!(), knows_insert!());
 
 /// A last branch closes all cursors. The program of a lent session may still need some.
-const PROBE_LENT_BESIDE_LOG: &str = concat!(
+const PROBE_PROXIED_BESIDE_LOG: &str = concat!(
     probe_beside_log!(
         concat!(
             may_insert_record!(),
@@ -215,7 +215,7 @@ macro_rules! has_more_locks_than_a_query {
 }
 
 /// The query that gives a branch without changes an xid, if it must be prepared anyway. [`check`] lists the reasons.
-fn xid_if_needed(work: &Work<'_>, is_read_only: bool, may_have_written: bool) -> &'static str {
+fn xid_if_needed(work: &ProbeInput<'_>, is_read_only: bool, may_have_written: bool) -> &'static str {
     if work.is_alone {
         xid_if!(has_foreign_server!(), "EXISTS (SELECT FROM pg_catalog.pg_cursor() WHERE is_holdable)")
     } else if !(work.may_stay_open || is_read_only) {
@@ -244,8 +244,12 @@ const SNAPSHOT_BEFORE_LOCK: &str = "under REPEATABLE READ, the branch may have t
 /// * may have written through `postgres_fdw`, which assigns no xid (`docs/evidence/failures.md`, C9, H7, seen);
 /// * may have sent a NOTIFY, and would have to commit before the decision about other branches;
 /// * is alone and has a cursor WITH HOLD, whose query would run in the COMMIT, and may write there.
-pub(crate) async fn check(inner: &Inner, session: &mut dyn Session, work: Work<'_>) -> Result<Probe, Unfit> {
-    let unfit = |reason| Unfit { reason, is_elsewhere: false };
+pub(crate) async fn check(
+    inner: &PostgresDatabase,
+    session: &mut dyn Session,
+    work: ProbeInput<'_>,
+) -> Result<Probe, ProbeFailure> {
+    let unfit = |reason| ProbeFailure { reason, is_elsewhere: false };
     let owner = inner.phase_two().connections.role().await.map_err(|error| {
         let message =
             format!("the branch cannot be prepared: as which role it could be ended is not known: {error}");
@@ -260,7 +264,7 @@ pub(crate) async fn check(inner: &Inner, session: &mut dyn Session, work: Work<'
             let query = if is_recognised {
                 PROBE_BESIDE_LOG
             } else if is_lent {
-                PROBE_LENT_BESIDE_LOG
+                PROBE_PROXIED_BESIDE_LOG
             } else {
                 PROBE_ALL_BESIDE_LOG
             };
@@ -321,16 +325,19 @@ pub(crate) async fn check(inner: &Inner, session: &mut dyn Session, work: Work<'
     {
         let reason =
             AbortReason::new(AbortKind::LocalFailure, &format!("the branch cannot be prepared: {error}"));
-        return Err(Unfit { reason, is_elsewhere: true });
+        return Err(ProbeFailure { reason, is_elsewhere: true });
     }
     Ok(probe)
 }
 
 /// The same for a connection of the service's pool.
-pub(crate) async fn probe(inner: &Inner, local: &mut LocalTransaction) -> Result<Probe, AbortReason> {
+pub(crate) async fn probe(
+    inner: &PostgresDatabase,
+    local: &mut LocalTransaction,
+) -> Result<Probe, AbortReason> {
     local.end_part().await?;
     let (name, facts) = (&local.name.clone(), local.owned_session().cloned());
-    let work = Work {
+    let work = ProbeInput {
         name,
         is_read_only: local.is_read_only(),
         backend: facts.as_ref().and_then(|facts| facts.backend.as_ref()),

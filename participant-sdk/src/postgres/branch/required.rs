@@ -8,7 +8,7 @@ use super::begin::LocalTransaction;
 use crate::postgres::declared::statement::Statement;
 use crate::postgres::driver::Row;
 use crate::postgres::sessions::sql::abort_reason;
-use crate::postgres::state::Inner;
+use crate::postgres::state::PostgresDatabase;
 use crate::sql::errors::BranchError;
 use crate::sql::handle::PostgresHandle;
 use crate::sql::limits::limited;
@@ -41,7 +41,7 @@ impl PostgresHandle {
         statement: Statement,
         failure: &'static str,
     ) -> Result<(), sqlx::Error> {
-        self.run_in::<Inner, _, _>(move |local| demand(local, statement, failure)).await
+        self.run_in::<PostgresDatabase, _, _>(move |local| demand(local, statement, failure)).await
     }
 }
 

@@ -9,7 +9,7 @@ use pactum_guards::has_deferred_triggers;
 
 use crate::postgres::sessions::hex::Hex;
 use crate::postgres::sessions::sql::Sql;
-use crate::postgres::state::Inner;
+use crate::postgres::state::PostgresDatabase;
 
 /// The server's error quotes this as the name of a setting that does not exist.
 const NO_MEMBER: &str = "set_config(concat('pactum: the branch has deferred triggers, and so must be prepared as its own role. \
@@ -27,7 +27,7 @@ fn switch(sql: Sql, role: &str) -> Sql {
 }
 
 /// Appends the statement that chooses the role for a PREPARE. `other_role`: whether the transaction may not run as the owner.
-pub(crate) fn before_prepare(sql: Sql, inner: &Inner, other_role: bool) -> Sql {
+pub(crate) fn before_prepare(sql: Sql, inner: &PostgresDatabase, other_role: bool) -> Sql {
     let Some(owner) = inner.phase_two().connections.known_role().filter(|_| other_role) else { return sql };
     let sql = sql.text(concat!("SELECT WHERE CASE WHEN NOT ", has_deferred_triggers!(), " THEN "));
     let sql = switch(sql, owner.name()).text(" WHEN pg_has_role(");
@@ -38,7 +38,7 @@ pub(crate) fn before_prepare(sql: Sql, inner: &Inner, other_role: bool) -> Sql {
 /// Lets `statements` run as the owner, who has the rights to Pactum's tables, and then restores the role.
 pub(crate) fn as_owner(
     sql: Sql,
-    inner: &Inner,
+    inner: &PostgresDatabase,
     other_role: bool,
     statements: impl FnOnce(Sql) -> Sql,
 ) -> Sql {

@@ -96,10 +96,10 @@ impl Before {
 
 /// The usual settings of the pool's connections.
 #[derive(Debug, Default)]
-pub(crate) struct Usual(Mutex<State>);
+pub(crate) struct Usual(Mutex<UsualState>);
 
 #[derive(Debug, Default)]
-struct State {
+struct UsualState {
     /// What was read last, and when.
     last: Option<(Before, Instant)>,
     /// Whether two connections in a row had these settings.

@@ -16,9 +16,9 @@ use crate::context::visibility::Used;
 use crate::participant::enlister::Enlister;
 use crate::postgres::PostgresResource;
 use crate::postgres::driver::Driver;
-use crate::postgres::state::{Handler, Inner};
+use crate::postgres::state::{Handler, PostgresDatabase};
 use crate::sql::branch::Branch;
-use crate::sql::database::{Database as _, Local as _, give_up};
+use crate::sql::database::{Local as _, SqlDatabase as _, give_up};
 use crate::sql::errors::BranchError;
 use crate::sql::options::BeginOptions;
 use crate::sql::turn::Purpose;
@@ -77,7 +77,7 @@ impl<D: Driver> PostgresResource<D> {
 }
 
 fn declare<'a>(
-    inner: &'a Arc<Inner>,
+    inner: &'a Arc<PostgresDatabase>,
     context: &'a Context,
     mut statements: Vec<Statement>,
 ) -> BoxFuture<'a, Result<(), BranchError>> {
@@ -106,14 +106,14 @@ fn declare<'a>(
 }
 
 /// The wait that statements need at the vote, if those of another database run before them.
-fn wait_at_vote(inner: &Arc<Inner>, context: &Context) -> Option<Wait> {
+fn wait_at_vote(inner: &Arc<PostgresDatabase>, context: &Context) -> Option<Wait> {
     let databases = Some(context.statements_before(&inner.name)).filter(|earlier| !earlier.is_empty())?;
     let waiting = wait(Arc::clone(inner), context, Used { databases, services: None });
     Some(waiting.map_err(|error| error.reason(AbortKind::LocalFailure)).boxed().shared())
 }
 
 /// Whether the statements could run at the vote, with the same effect as now.
-async fn may_wait(inner: &Inner, context: &Context) -> Result<bool, BranchError> {
+async fn may_wait(inner: &PostgresDatabase, context: &Context) -> Result<bool, BranchError> {
     let hooked = &inner.declared.hooked;
     // These need the local transaction of a `begin`.
     let has_level = inner.begun.open(context.id()).has_reader || inner.preferred_options(context).is_some();
@@ -129,7 +129,7 @@ async fn may_wait(inner: &Inner, context: &Context) -> Result<bool, BranchError>
 }
 
 /// Runs the statements that have waited, because other work follows.
-fn run_waiting(inner: Arc<Inner>, context: Context) -> BoxFuture<'static, ()> {
+fn run_waiting(inner: Arc<PostgresDatabase>, context: Context) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let take = || inner.declared.take_early(context.id());
         if let Err(error) = run_now(Purpose::WaitingStatements, &inner, &context, take).await {
@@ -141,7 +141,7 @@ fn run_waiting(inner: Arc<Inner>, context: Context) -> BoxFuture<'static, ()> {
 /// Runs statements in the local transaction. If one fails, the vote tells that, as if they had run then.
 async fn run_now(
     purpose: Purpose,
-    inner: &Arc<Inner>,
+    inner: &Arc<PostgresDatabase>,
     context: &Context,
     statements: impl FnOnce() -> Vec<Statement>,
 ) -> Result<(), BranchError> {
@@ -164,7 +164,11 @@ async fn run_now(
 }
 
 /// Makes the branch of the context's statements a part of the transaction.
-async fn enlist(inner: &Arc<Inner>, context: &Context, enlister: &Enlister) -> Result<Key, BranchError> {
+async fn enlist(
+    inner: &Arc<PostgresDatabase>,
+    context: &Context,
+    enlister: &Enlister,
+) -> Result<Key, BranchError> {
     let branch = inner.declared.branch(context);
     let enlist = || async {
         let (declared, name, id) = (&inner.declared, &inner.name, branch.key.1);
@@ -198,7 +202,7 @@ async fn enlist(inner: &Arc<Inner>, context: &Context, enlister: &Enlister) -> R
     Ok(branch.key)
 }
 
-impl Inner {
+impl PostgresDatabase {
     /// Catches up for the statements that run at this vote, unless their own message can do that (`execute.rs`).
     ///
     /// # Errors

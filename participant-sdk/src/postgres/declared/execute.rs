@@ -18,10 +18,10 @@ use pactum_core::coordinator::RegisterAnswer;
 use pactum_core::vote::{AbortKind, AbortReason, Evidence};
 use pactum_guards::last_branch::{Insert, LastBranch, Reservation};
 use pactum_guards::settings::{HAS_SETTER, may_set};
-use pactum_timers::sdk::{CROWDED_TIME_MAX, UNFIT_PAUSE};
+use pactum_timers::sdk::{CROWDED_TIME_MAX, UNHEALTHY_PAUSE};
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::plans::{Message, Plans, may_be_outdated};
+use super::plans::{CommandBatch, Plans, may_be_outdated};
 use super::session_state::{HAS_PREPARED, OWN_STATEMENTS, RESET};
 use super::statement::Statement;
 use super::{Statements, Wait, check_values, in_transaction};
@@ -35,7 +35,7 @@ use crate::postgres::sessions::connections::Control;
 use crate::postgres::sessions::lock_waits;
 use crate::postgres::sessions::sql::{Sql, abort_reason, code, is_lost, leads_astray, names, run};
 use crate::postgres::sessions::warnings::{listen, unwarned};
-use crate::postgres::state::Inner;
+use crate::postgres::state::PostgresDatabase;
 use crate::sql::ages::Age;
 use crate::sql::ending::{self, Phase2 as _};
 use crate::sql::limits::{bounded, prompt};
@@ -47,7 +47,7 @@ const CROWDED_PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// Runs the statements and prepares the branch. `may_be_last`: see `branch/last.rs`.
 pub(crate) async fn prepare(
-    inner: &Inner,
+    inner: &PostgresDatabase,
     branch: &BranchContext,
     statements: Statements,
     may_be_last: bool,
@@ -86,7 +86,7 @@ pub(crate) async fn prepare(
 
 /// With a `permit`, the statements may become the last branch.
 async fn on_own_session(
-    inner: &Inner,
+    inner: &PostgresDatabase,
     branch: &BranchContext,
     list: &[Statement],
     wait: Option<&Wait>,
@@ -99,7 +99,7 @@ async fn on_own_session(
         let sql = role::before_prepare(sql, inner, other_role);
         sql.text("PREPARE TRANSACTION '").splice(&branch.name).text("'; EXECUTE pactum_position")
     };
-    let tried = match permit.and_then(|permit| Trial::new(inner, branch, permit)) {
+    let tried = match permit.and_then(|permit| LastBranchTrial::new(inner, branch, permit)) {
         None => None,
         Some(trial) => match Box::pin(trial.run(inner, branch, list, wait, end(Sql::default()))).await? {
             ControlFlow::Break(vote) => return Ok(vote),
@@ -143,7 +143,11 @@ async fn on_own_session(
 }
 
 /// Runs the statements and commits the branch in one phase.
-pub(crate) async fn commit(inner: &Inner, branch: &BranchContext, statements: Statements) -> RegisterAnswer {
+pub(crate) async fn commit(
+    inner: &PostgresDatabase,
+    branch: &BranchContext,
+    statements: Statements,
+) -> RegisterAnswer {
     match commit_now(inner, branch, statements).await {
         Ok(()) => RegisterAnswer::Committed,
         // An error says nothing about the outcome, so read the marker.
@@ -152,7 +156,7 @@ pub(crate) async fn commit(inner: &Inner, branch: &BranchContext, statements: St
 }
 
 async fn commit_now(
-    inner: &Inner,
+    inner: &PostgresDatabase,
     branch: &BranchContext,
     statements: Statements,
 ) -> Result<(), AbortReason> {
@@ -182,15 +186,15 @@ async fn commit_now(
 }
 
 /// Statements that may become the last branch.
-struct Trial {
+struct LastBranchTrial {
     reservation: Reservation,
     /// That of the log.
     place: String,
     permit: OwnedSemaphorePermit,
 }
 
-impl Trial {
-    fn new(inner: &Inner, branch: &BranchContext, permit: OwnedSemaphorePermit) -> Option<Self> {
+impl LastBranchTrial {
+    fn new(inner: &PostgresDatabase, branch: &BranchContext, permit: OwnedSemaphorePermit) -> Option<Self> {
         let branches = inner.last_branches()?;
         let place = inner.phase_two().connections.purpose().place().to_string();
         Some(Self { reservation: branches.reserve(branch.name.id, &place)?, place, permit })
@@ -200,7 +204,7 @@ impl Trial {
     /// room for that, and has rolled them back.
     async fn run(
         self,
-        inner: &Inner,
+        inner: &PostgresDatabase,
         branch: &BranchContext,
         statements: &[Statement],
         wait: Option<&Wait>,
@@ -237,11 +241,12 @@ impl Trial {
             }
         }
         tokio::spawn(async move {
-            tokio::time::sleep(UNFIT_PAUSE.get()).await;
+            tokio::time::sleep(UNHEALTHY_PAUSE.get()).await;
             drop(permit);
         });
         // With its name, so that the session is found if the answer is lost.
-        let sql = Message::new(&branch.name).finish().0.text("EXECUTE pactum_promise; ").append(&prepare);
+        let sql =
+            CommandBatch::new(&branch.name).finish().0.text("EXECUTE pactum_promise; ").append(&prepare);
         match session.send(inner, sql).await {
             Ok(answers) => Ok(ControlFlow::Continue(Some(Worked { session, answers, wrong: None }))),
             Err(error) => {
@@ -257,7 +262,7 @@ impl Trial {
 
 /// A last branch of statements.
 struct Last {
-    session: Session,
+    session: StatementSession,
     knows_insert: bool,
     decider: Decider,
     deciders: Deciders,
@@ -284,7 +289,7 @@ impl LastBranch for Last {
 
 /// The result of a message with a branch's statements.
 struct Worked {
-    session: Session,
+    session: StatementSession,
     answers: Answer,
     /// Why the branch votes no, if a count of rows is wrong.
     wrong: Option<AbortReason>,
@@ -296,7 +301,7 @@ struct Worked {
 /// There is nothing to `wait` for in a database without prepared branches. If that is likely, the message itself checks it, and fails
 /// otherwise. Above READ COMMITTED it cannot, because the check would take the snapshot.
 async fn work(
-    inner: &Inner,
+    inner: &PostgresDatabase,
     branch: &BranchContext,
     statements: &[Statement],
     wait: Option<&Wait>,
@@ -304,7 +309,7 @@ async fn work(
 ) -> Result<Worked, AbortReason> {
     let (mut is_outdated, mut crowded_since) = (false, None);
     loop {
-        let mut session = Session::take(inner, branch).await?;
+        let mut session = StatementSession::take(inner, branch).await?;
         let mut looks = false;
         if let Some(wait) = wait.filter(|wait| wait.peek().is_none()) {
             looks = !(inner.declared.separate_waits.are_due()
@@ -364,13 +369,13 @@ async fn work(
 }
 
 /// A session that runs a branch's statements.
-struct Session {
+struct StatementSession {
     control: Control,
     _age: Age,
 }
 
-impl Session {
-    async fn take(inner: &Inner, branch: &BranchContext) -> Result<Self, AbortReason> {
+impl StatementSession {
+    async fn take(inner: &PostgresDatabase, branch: &BranchContext) -> Result<Self, AbortReason> {
         let local = |error: HookError| {
             AbortReason::new(AbortKind::LocalFailure, &format!("the branch cannot be prepared: {error}"))
         };
@@ -394,7 +399,7 @@ impl Session {
     /// Chooses the types of the statements' parameters. This can wait for locks, so the time limits are set first.
     async fn learn(
         &mut self,
-        inner: &Inner,
+        inner: &PostgresDatabase,
         branch: &BranchContext,
         statements: &[Statement],
     ) -> Result<(), AbortReason> {
@@ -417,7 +422,7 @@ impl Session {
     }
 
     /// Sends a message. The answer has the first warning that came with it.
-    async fn send(&mut self, inner: &Inner, sql: Sql) -> Result<Answer, sqlx::Error> {
+    async fn send(&mut self, inner: &PostgresDatabase, sql: Sql) -> Result<Answer, sqlx::Error> {
         // The server limits each statement, but not the wait for a standby.
         let sent = inner.phase_two().hear_out(self.pid(), listen(self.control.session(), sql)).await;
         inner.cancelling.over().await;
@@ -450,7 +455,7 @@ impl Session {
     }
 
     /// Makes sure that a failed message leaves nothing prepared. If this does not succeed, the next scan finds the branch.
-    async fn undo(self, inner: &Inner, branch: &BranchContext, error: &sqlx::Error) {
+    async fn undo(self, inner: &PostgresDatabase, branch: &BranchContext, error: &sqlx::Error) {
         let pid = self.pid();
         self.recover(error).await;
         if is_lost(error) {

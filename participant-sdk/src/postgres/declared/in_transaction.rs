@@ -4,21 +4,21 @@
 use pactum_core::vote::{AbortKind, AbortReason};
 
 use super::check_values;
-use super::plans::{Message, Plans};
+use super::plans::{CommandBatch, Plans};
 use super::statement::Statement;
 use crate::participant::resource::BranchContext;
 use crate::postgres::branch::begin::{LocalTransaction, begin_on};
 use crate::postgres::driver::Pooled;
 use crate::postgres::sessions::notices::unlogged;
 use crate::postgres::sessions::sql::{abort_reason, run};
-use crate::postgres::state::{Inner, Open};
+use crate::postgres::state::{Open, PostgresDatabase};
 use crate::sql::database::checked;
 use crate::sql::limits::limited;
 use crate::sql::options::BeginOptions;
 
 /// Runs the statements in a new local transaction that is ready for the vote: on this connection, or on any of the pool.
 pub(crate) async fn work(
-    inner: &Inner,
+    inner: &PostgresDatabase,
     branch: &BranchContext,
     connection: Option<Box<dyn Pooled>>,
     statements: Vec<Statement>,
@@ -57,7 +57,7 @@ pub(crate) async fn run_declared(local: &mut LocalTransaction) -> Result<(), Abo
                 plans.learn(local.session(), &name, statement).await?;
             }
         }
-        let (sql, places) = plans.execute(Message::new(&name), &statements).finish();
+        let (sql, places) = plans.execute(CommandBatch::new(&name), &statements).finish();
         // With an xid it does not vote read-only, like any branch of statements.
         let sql = sql.text("SELECT pg_catalog.pg_current_xact_id()::text");
         let answers = unlogged(Box::pin(run(local.session(), sql))).await?;

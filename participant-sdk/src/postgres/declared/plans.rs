@@ -11,7 +11,7 @@ use pactum_core::id::PreparedName;
 use pactum_core::vote::{AbortKind, AbortReason};
 
 use super::statement::{Name, Statement};
-use super::value::{Kind, Value};
+use super::value::{Value, ValueKind};
 use crate::postgres::driver::{Answer, Session};
 use crate::postgres::sessions::sql::{Literal, Sql, code, run};
 use crate::sql::lock_waits::SessionName;
@@ -24,8 +24,8 @@ const INFERRED: &str = "unknown";
 
 /// Which values get their own type, in the order in which this is tried. The first rule keeps all digits of a float for a
 /// `numeric`. The third is that of sqlx. The last accepts what sqlx refuses, such as a number that is compared with text.
-const RULES: [fn(Kind) -> bool; 4] =
-    [|kind| kind != Kind::Text && !kind.is_float(), |kind| kind != Kind::Text, |_| true, |_| false];
+const RULES: [fn(ValueKind) -> bool; 4] =
+    [|kind| kind != ValueKind::Text && !kind.is_float(), |kind| kind != ValueKind::Text, |_| true, |_| false];
 
 /// What a session knows of statements.
 #[derive(Debug, Default)]
@@ -72,7 +72,7 @@ impl Plans {
         statement: &Statement,
     ) -> Result<(), sqlx::Error> {
         let values = &statement.parameters;
-        let mut trial = Trial { session, branch, statement, in_transaction: self.leaves_nothing };
+        let mut trial = TypeTrial { session, branch, statement, in_transaction: self.leaves_nothing };
         let (mut declared, mut used) = first_accepted(&mut trial).await?;
         for (place, value) in values.iter().enumerate() {
             if declared[place] == INFERRED && used.get(place).is_some_and(|used| distorts(used, value)) {
@@ -90,7 +90,7 @@ impl Plans {
     }
 
     /// Adds the commands that run these statements, all of which it [knows](Self::knows).
-    pub(crate) fn execute(&mut self, mut message: Message, statements: &[Statement]) -> Message {
+    pub(crate) fn execute(&mut self, mut message: CommandBatch, statements: &[Statement]) -> CommandBatch {
         for statement in statements {
             let name = statement.name();
             let types = &self.types[&name];
@@ -119,7 +119,7 @@ impl Plans {
 }
 
 /// The types of the first rule that the server accepts: as declared, and as it uses them.
-async fn first_accepted(trial: &mut Trial<'_>) -> Result<(Vec<&'static str>, Vec<String>), sqlx::Error> {
+async fn first_accepted(trial: &mut TypeTrial<'_>) -> Result<(Vec<&'static str>, Vec<String>), sqlx::Error> {
     let mut refused = Vec::new();
     let mut last_error = sqlx::Error::RowNotFound;
     for is_typed in RULES {
@@ -139,14 +139,14 @@ async fn first_accepted(trial: &mut Trial<'_>) -> Result<(Vec<&'static str>, Vec
 }
 
 /// Tries types for a statement.
-struct Trial<'a> {
+struct TypeTrial<'a> {
     session: &'a mut dyn Session,
     branch: &'a PreparedName,
     statement: &'a Statement,
     in_transaction: bool,
 }
 
-impl Trial<'_> {
+impl TypeTrial<'_> {
     /// Returns the types that the server uses if these are declared. A refusal does not fail the transaction.
     async fn types(&mut self, declared: &[&'static str]) -> Result<Vec<String>, sqlx::Error> {
         if !self.in_transaction {
@@ -218,14 +218,14 @@ fn named(branch: &PreparedName) -> Sql {
 }
 
 /// Commands that are sent together.
-pub(crate) struct Message {
+pub(crate) struct CommandBatch {
     sql: Sql,
     commands: usize,
     /// Which of them run the statements.
     places: Vec<usize>,
 }
 
-impl Message {
+impl CommandBatch {
     pub(crate) fn new(branch: &PreparedName) -> Self {
         Self { sql: named(branch), commands: 0, places: Vec::new() }
     }

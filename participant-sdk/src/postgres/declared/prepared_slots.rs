@@ -25,10 +25,10 @@ use crate::sql::lock_waits::{Named, SessionName};
 
 /// The turns of one resource.
 #[derive(Debug, Default)]
-pub(crate) struct Turns(Mutex<State>);
+pub(crate) struct PreparedSlots(Mutex<SlotsState>);
 
 #[derive(Debug, Default)]
-struct State {
+struct SlotsState {
     /// The server's `max_prepared_transactions`. Nothing is limited until it is known.
     room: Option<usize>,
     limit: usize,
@@ -41,7 +41,7 @@ struct State {
     moved: Option<Instant>,
 }
 
-impl Turns {
+impl PreparedSlots {
     /// Notes the server's `max_prepared_transactions`.
     pub(crate) fn set_room(&self, room: usize) {
         let mut state = self.lock();
@@ -55,9 +55,9 @@ impl Turns {
     ///
     /// # Errors
     /// Its deadline has passed.
-    pub(crate) async fn take(&self, branch: &BranchContext) -> Result<Turn<'_>, AbortReason> {
+    pub(crate) async fn take(&self, branch: &BranchContext) -> Result<SlotPermit<'_>, AbortReason> {
         let key = SessionName::new(&branch.name).0;
-        let turn = Turn { turns: self, key: Some(key) };
+        let turn = SlotPermit { turns: self, key: Some(key) };
         let Some(mut called) = self.lock().ask(key, branch.deadline) else { return Ok(turn) };
         while timeout(SLOTS_STANDSTILL.get(), &mut called).await.is_err() {
             if Instant::now() >= branch.deadline {
@@ -82,12 +82,12 @@ impl Turns {
         state.ended = 0;
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, SlotsState> {
         self.0.lock()
     }
 }
 
-impl State {
+impl SlotsState {
     /// Takes a turn, or returns what to wait for.
     fn ask(&mut self, key: Named, deadline: Instant) -> Option<oneshot::Receiver<()>> {
         self.room?;
@@ -143,19 +143,19 @@ impl State {
 }
 
 /// A branch's turn, or its place in the queue. It ends when this is dropped.
-pub(crate) struct Turn<'a> {
-    turns: &'a Turns,
+pub(crate) struct SlotPermit<'a> {
+    turns: &'a PreparedSlots,
     key: Option<Named>,
 }
 
-impl Turn<'_> {
-    /// The branch is prepared, and keeps its turn until it has [ended](Turns::ended).
+impl SlotPermit<'_> {
+    /// The branch is prepared, and keeps its turn until it has [ended](PreparedSlots::ended).
     pub(crate) fn keep(mut self) {
         self.key = None;
     }
 }
 
-impl Drop for Turn<'_> {
+impl Drop for SlotPermit<'_> {
     fn drop(&mut self) {
         if let Some(key) = &self.key {
             self.turns.lock().leave(key);

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::plans::{Message, Plans};
+use super::plans::{CommandBatch, Plans};
 use crate::participant::resource::BranchContext;
 use crate::postgres::branch::deciders::parsed_at;
 use crate::postgres::branch::marks::idle_limit;
@@ -13,7 +13,7 @@ use crate::sql::options::BeginOptions;
 
 /// What a session needs to know to run statements. Set when it is connected.
 #[derive(Debug, Default)]
-pub(crate) struct Known {
+pub(crate) struct StatementFacts {
     /// The server's system identifier and timeline, which cannot change while a session can write.
     pub(crate) server: (String, String),
     /// The OID of its database.
@@ -75,7 +75,7 @@ pub(crate) const SET_UP: &str = concat!(
 /// Ends a failed transaction. It is not known which of its statements were prepared.
 pub(crate) const RESET: &str = concat!("ROLLBACK; ", own_statements!());
 
-impl Known {
+impl StatementFacts {
     /// Reads the answer to [`SET_UP`].
     pub(crate) fn read(answer: &Answer) -> Result<Self, sqlx::Error> {
         let row = answer.last_row()?;
@@ -97,7 +97,7 @@ impl Known {
     }
 
     /// Begins a message, with the branch's time limits if the session has others.
-    pub(crate) fn message(&mut self, branch: &BranchContext) -> Message {
+    pub(crate) fn message(&mut self, branch: &BranchContext) -> CommandBatch {
         let left = rounded(milliseconds(branch.deadline.saturating_duration_since(Instant::now())));
         let time_left = Duration::from_millis(left.into());
         let limits = Limits {
@@ -105,7 +105,7 @@ impl Known {
             statement: shorter(self.usual.statement, left),
             idle: idle_limit(time_left, shorter(self.usual.idle, IDLE_MAX)),
         };
-        let message = Message::new(&branch.name);
+        let message = CommandBatch::new(&branch.name);
         if self.limits.replace(limits) == Some(limits) {
             return message;
         }

@@ -22,13 +22,13 @@ pub trait Parameter<How> {
 pub struct Value {
     /// In PostgreSQL's notation; `None` is NULL.
     pub(crate) text: Option<String>,
-    pub(crate) kind: Kind,
+    pub(crate) kind: ValueKind,
     pub(crate) is_array: bool,
 }
 
 /// The type of a value, or of an array's elements. Narrow integers come before wide ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) enum Kind {
+pub(crate) enum ValueKind {
     Smallint,
     Integer,
     Bigint,
@@ -42,7 +42,7 @@ pub(crate) enum Kind {
     Text,
 }
 
-impl Kind {
+impl ValueKind {
     /// By the type's name, since `T` may be any type that can be printed, also one that borrows.
     fn of<T: ?Sized>() -> Self {
         let mut name = type_name::<T>();
@@ -79,16 +79,16 @@ impl Value {
     /// The name of its type in SQL.
     pub(crate) fn type_name(&self) -> &'static str {
         let names = match self.kind {
-            Kind::Smallint => ["smallint", "smallint[]"],
-            Kind::Integer => ["integer", "integer[]"],
-            Kind::Bigint => ["bigint", "bigint[]"],
-            Kind::Numeric => ["numeric", "numeric[]"],
-            Kind::Real => ["real", "real[]"],
-            Kind::Double => ["double precision", "double precision[]"],
-            Kind::Boolean => ["boolean", "boolean[]"],
-            Kind::Uuid => ["uuid", "uuid[]"],
-            Kind::Bytes => ["bytea", "bytea[]"],
-            Kind::Text => ["text", "text[]"],
+            ValueKind::Smallint => ["smallint", "smallint[]"],
+            ValueKind::Integer => ["integer", "integer[]"],
+            ValueKind::Bigint => ["bigint", "bigint[]"],
+            ValueKind::Numeric => ["numeric", "numeric[]"],
+            ValueKind::Real => ["real", "real[]"],
+            ValueKind::Double => ["double precision", "double precision[]"],
+            ValueKind::Boolean => ["boolean", "boolean[]"],
+            ValueKind::Uuid => ["uuid", "uuid[]"],
+            ValueKind::Bytes => ["bytea", "bytea[]"],
+            ValueKind::Text => ["text", "text[]"],
         };
         names[usize::from(self.is_array)]
     }
@@ -106,14 +106,14 @@ pub struct Printed;
 impl<T: ToString> Parameter<Printed> for T {
     fn value(&self) -> Value {
         let text = self.to_string();
-        let kind = Kind::of::<T>();
+        let kind = ValueKind::of::<T>();
         // Only if it must be: an index of integers is not used for a comparison with a numeric.
-        let is_huge = kind == Kind::Bigint && text.parse::<i64>().is_err();
-        Value { text: Some(text), kind: if is_huge { Kind::Numeric } else { kind }, is_array: false }
+        let is_huge = kind == ValueKind::Bigint && text.parse::<i64>().is_err();
+        Value { text: Some(text), kind: if is_huge { ValueKind::Numeric } else { kind }, is_array: false }
     }
 
     fn null() -> Value {
-        Value { text: None, kind: Kind::of::<T>(), is_array: false }
+        Value { text: None, kind: ValueKind::of::<T>(), is_array: false }
     }
 }
 
@@ -170,7 +170,7 @@ pub trait Element: Sized {
 impl Element for u8 {
     fn list(bytes: &[Self]) -> Value {
         let text = format!("\\x{}", hex::encode(bytes));
-        Value { text: Some(text), kind: Kind::Bytes, is_array: false }
+        Value { text: Some(text), kind: ValueKind::Bytes, is_array: false }
     }
 }
 

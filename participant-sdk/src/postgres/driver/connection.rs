@@ -5,17 +5,17 @@ use std::marker::PhantomData;
 use std::ops::Deref;
 
 use super::traits::Driver;
-use crate::postgres::state::Inner;
+use crate::postgres::state::PostgresDatabase;
 use crate::sql::branch::Branch;
 
 pub(in crate::postgres) type RawConnection<D> = <<D as Driver>::Pooled as Deref>::Target;
 
 /// The connection of a [`PostgresBranch`](crate::PostgresBranch), with the traits of its library. Pactum sees each statement on it,
 /// so a lock in any database guards all others.
-pub struct BranchConnection<D>(pub(in crate::postgres) Branch<Inner>, PhantomData<fn() -> D>);
+pub struct BranchConnection<D>(pub(in crate::postgres) Branch<PostgresDatabase>, PhantomData<fn() -> D>);
 
 impl<D: Driver> BranchConnection<D> {
-    pub(in crate::postgres) fn new(branch: Branch<Inner>) -> Self {
+    pub(in crate::postgres) fn new(branch: Branch<PostgresDatabase>) -> Self {
         Self(branch, PhantomData)
     }
 

@@ -14,7 +14,7 @@ pub struct SqlError(sqlx::Error);
 impl SqlError {
     /// The server has answered with an error.
     pub fn refused(sqlstate: &str, message: &str, hint: Option<&str>, constraint: Option<&str>) -> Self {
-        Self(sqlx::Error::database(Refusal {
+        Self(sqlx::Error::database(ServerRefusal {
             sqlstate: sqlstate.to_owned(),
             message: message.to_owned(),
             hint: hint.map(str::to_owned),
@@ -74,7 +74,7 @@ impl Error for SqlError {}
 pub(in crate::postgres) fn hint<'a>(error: &'a (dyn DatabaseError + 'static)) -> Option<&'a str> {
     match error.try_downcast_ref::<PgDatabaseError>() {
         Some(error) => error.hint(),
-        None => error.try_downcast_ref::<Refusal>()?.hint.as_deref(),
+        None => error.try_downcast_ref::<ServerRefusal>()?.hint.as_deref(),
     }
 }
 
@@ -91,14 +91,14 @@ pub(in crate::postgres) fn is_fatal(error: &(dyn DatabaseError + 'static)) -> bo
 
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
-struct Refusal {
+struct ServerRefusal {
     sqlstate: String,
     message: String,
     hint: Option<String>,
     constraint: Option<String>,
 }
 
-impl DatabaseError for Refusal {
+impl DatabaseError for ServerRefusal {
     fn message(&self) -> &str {
         &self.message
     }

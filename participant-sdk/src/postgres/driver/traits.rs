@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use super::error::SqlError;
 use super::lending::Lending;
 use super::message::{Answer, Message, Row};
-use crate::sql::pool::{Closable, PoolStatus, Source};
+use crate::sql::pool::{Closable, PoolSource, PoolStatus};
 
 /// The future of a call to the database. If it is dropped, the session is closed afterwards.
 pub type SqlFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, SqlError>> + Send + 'a>>;
@@ -141,11 +141,11 @@ impl Closable for Box<dyn Pooled> {
 }
 
 /// The pool of any driver. So the rules are compiled once.
-pub(crate) struct ServicePool(Arc<dyn Source<Taken = Box<dyn Pooled>>>);
+pub(crate) struct ServicePool(Arc<dyn PoolSource<Taken = Box<dyn Pooled>>>);
 
 struct Boxing<D>(D);
 
-impl<D: Driver> Source for Boxing<D> {
+impl<D: Driver> PoolSource for Boxing<D> {
     type Taken = Box<dyn Pooled>;
 
     fn acquire(&self) -> BoxFuture<'_, Result<Box<dyn Pooled>, sqlx::Error>> {
@@ -166,7 +166,7 @@ impl ServicePool {
         Self::of(Boxing(driver))
     }
 
-    pub(in crate::postgres) fn of(source: impl Source<Taken = Box<dyn Pooled>> + 'static) -> Self {
+    pub(in crate::postgres) fn of(source: impl PoolSource<Taken = Box<dyn Pooled>> + 'static) -> Self {
         Self(Arc::new(source))
     }
 }
@@ -178,7 +178,7 @@ impl Clone for ServicePool {
 }
 
 impl Deref for ServicePool {
-    type Target = dyn Source<Taken = Box<dyn Pooled>>;
+    type Target = dyn PoolSource<Taken = Box<dyn Pooled>>;
 
     fn deref(&self) -> &Self::Target {
         &*self.0

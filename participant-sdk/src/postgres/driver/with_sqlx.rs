@@ -15,7 +15,7 @@ use super::message::{Answer, Message, Row};
 use super::traits::{Driver, OF_DRIVER, Pooled, Session, SqlFuture};
 use crate::postgres::owned::OwnedSession;
 use crate::postgres::sessions::notices;
-use crate::sql::pool::{Closable, PoolStatus, Source, again_if_moved};
+use crate::sql::pool::{Closable, PoolSource, PoolStatus, again_if_moved};
 
 impl Driver for PgPool {
     type Pooled = PoolConnection<Postgres>;

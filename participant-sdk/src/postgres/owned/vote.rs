@@ -20,12 +20,12 @@ use crate::postgres::branch::prepare::{give_up, judge};
 use crate::postgres::branch::probe::{Probe, lock_millis};
 use crate::postgres::sessions::sql::{Sql, code, is_lost, run};
 use crate::postgres::sessions::warnings::listen;
-use crate::postgres::state::{Inner, Open};
+use crate::postgres::state::{Open, PostgresDatabase};
 use crate::sql::database::{Local as _, checked, refuse};
 use crate::sql::limits::bounded;
 
 /// The result of [`check_and_prepare`]: the branch has voted, or was only checked.
-pub(crate) enum Step {
+pub(crate) enum VoteStep {
     Voted(Prepared),
     /// The work has passed a separate check, and is not prepared yet.
     Checked(Box<Open>),
@@ -33,7 +33,7 @@ pub(crate) enum Step {
 
 /// Whether the branch can use `check_and_prepare`: it runs on an owned session, and nothing known so far makes it
 /// unusual.
-pub(crate) fn fits(inner: &Inner, local: &LocalTransaction) -> bool {
+pub(crate) fn fits(inner: &PostgresDatabase, local: &LocalTransaction) -> bool {
     let phase_two = &inner.phase_two().connections;
     let is_at_home = |facts: &Arc<Facts>| {
         phase_two.known_role().is_some_and(|owner| owner.name() == facts.role)
@@ -52,10 +52,10 @@ pub(crate) fn fits(inner: &Inner, local: &LocalTransaction) -> bool {
 /// # Errors
 /// The branch must vote no, and has ended.
 pub(crate) async fn check_and_prepare(
-    inner: &Inner,
+    inner: &PostgresDatabase,
     branch: &BranchContext,
     mut local: LocalTransaction,
-) -> Result<Step, AbortReason> {
+) -> Result<VoteStep, AbortReason> {
     let backend = local.owned_session().and_then(|facts| facts.backend.as_ref());
     let Some(backend) = backend.filter(|_| !inner.separate_checks.are_due()) else {
         return Box::pin(check_separately(inner, local)).await;
@@ -76,7 +76,7 @@ pub(crate) async fn check_and_prepare(
     match voting.await {
         Ok(evidence) => {
             local.let_go_at_outcome(inner);
-            Ok(Step::Voted(Prepared::Yes(evidence)))
+            Ok(VoteStep::Voted(Prepared::Yes(evidence)))
         }
         Err(error) => Box::pin(recover(inner, branch, local, &probe, error)).await,
     }
@@ -85,12 +85,12 @@ pub(crate) async fn check_and_prepare(
 /// Handles an error of the message that both checks and prepares a branch. If the error only says that the branch is
 /// unusual, the branch is checked separately. After any other error it votes no.
 async fn recover(
-    inner: &Inner,
+    inner: &PostgresDatabase,
     branch: &BranchContext,
     mut local: LocalTransaction,
     probe: &Probe,
     mut error: sqlx::Error,
-) -> Result<Step, AbortReason> {
+) -> Result<VoteStep, AbortReason> {
     if code(&error).is_some_and(|code| UNUSUAL.contains(&code.as_str())) {
         match bounded(run(local.session(), Sql::default().text(TAKE_BACK))).await {
             Ok(_) => {
@@ -106,8 +106,11 @@ async fn recover(
     Err(give_up(inner, branch, local, probe, &error).await)
 }
 
-async fn check_separately(inner: &Inner, local: LocalTransaction) -> Result<Step, AbortReason> {
+async fn check_separately(
+    inner: &PostgresDatabase,
+    local: LocalTransaction,
+) -> Result<VoteStep, AbortReason> {
     let open = checked(inner, local).await?;
     inner.separate_checks.note(open.checked.is_usual);
-    Ok(Step::Checked(Box::new(open)))
+    Ok(VoteStep::Checked(Box::new(open)))
 }

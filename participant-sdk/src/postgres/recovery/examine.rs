@@ -23,12 +23,12 @@ use crate::participant::examine::{
     OtherCluster, PreparedFindings,
 };
 use crate::participant::resource::HookError;
-use crate::postgres::branch::finish::{self, Seen};
+use crate::postgres::branch::finish::{self, ObservedOutcome};
 use crate::postgres::branch::marker;
 use crate::postgres::sessions::connections::Control;
 use crate::postgres::sessions::sql::{Sql, code, conflicts, is_lost};
-use crate::postgres::state::Inner;
-use crate::sql::ending::Fate;
+use crate::postgres::state::PostgresDatabase;
+use crate::sql::ending::EvidenceOutcome;
 use crate::sql::errors::describe;
 use crate::sql::limits::bounded;
 use crate::sql::lock_waits::SessionName;
@@ -90,7 +90,7 @@ const OPEN: &str = concat!(
 );
 
 /// The locks of a prepared branch.
-struct Locks {
+struct PreparedLocks {
     count: u32,
     tables: Option<String>,
 }
@@ -114,7 +114,7 @@ const WAITING: &str = concat!(
 
 /// The hook `examine`.
 pub(crate) async fn these(
-    inner: &Inner,
+    inner: &PostgresDatabase,
     questions: &[BranchQuestion],
 ) -> Result<Vec<BranchFinding>, HookError> {
     let mut control = inner.monitoring().acquire().await?;
@@ -138,7 +138,11 @@ pub(crate) async fn these(
 }
 
 /// The hook `examine_all`: one cluster's prepared branches, and how many the other clusters have.
-pub(crate) async fn all(inner: &Inner, prefix: &str, limit: usize) -> Result<PreparedFindings, HookError> {
+pub(crate) async fn all(
+    inner: &PostgresDatabase,
+    prefix: &str,
+    limit: usize,
+) -> Result<PreparedFindings, HookError> {
     let mut control = inner.monitoring().acquire_unless_down().await?;
     let look = async {
         let session = control.session();
@@ -181,7 +185,7 @@ fn conclude<T>(control: &mut Control, found: Result<T, sqlx::Error>) -> Result<T
 }
 
 /// A prepared branch.
-struct Held {
+struct PreparedRow {
     name: PreparedName,
     xid: u64,
     evidence: Evidence,
@@ -189,7 +193,7 @@ struct Held {
     pinned: u64,
 }
 
-impl Held {
+impl PreparedRow {
     /// The lower half of the xid, as lock tables show it.
     fn low_xid(&self) -> String {
         (self.xid & 0xffff_ffff).to_string()
@@ -197,7 +201,7 @@ impl Held {
 }
 
 /// Reads the prepared branches in the order of the rows. Leaves out those that have ended meanwhile.
-async fn held(session: &mut PgConnection, rows: &[PgRow]) -> Result<Vec<Held>, sqlx::Error> {
+async fn held(session: &mut PgConnection, rows: &[PgRow]) -> Result<Vec<PreparedRow>, sqlx::Error> {
     let still = listing::still_prepared(session, rows).await?;
     let mut all = Vec::with_capacity(rows.len());
     for row in rows {
@@ -213,7 +217,7 @@ async fn held(session: &mut PgConnection, rows: &[PgRow]) -> Result<Vec<Held>, s
         let anchor = Anchor::from_columns(&columns[0], &columns[1], &columns[2])
             .ok_or_else(|| sqlx::Error::Protocol(format!("unreadable identity {columns:?}")))?;
         let xid = evidence::xid_of(&low, &next)?;
-        all.push(Held {
+        all.push(PreparedRow {
             name,
             xid,
             evidence: evidence::evidence(xid, &anchor),
@@ -228,15 +232,15 @@ async fn held(session: &mut PgConnection, rows: &[PgRow]) -> Result<Vec<Held>, s
 /// The prepared branches with their locks.
 async fn findings(
     session: &mut PgConnection,
-    prepared: Vec<Held>,
+    prepared: Vec<PreparedRow>,
 ) -> Result<Vec<BranchFinding>, sqlx::Error> {
     if prepared.is_empty() {
         return Ok(Vec::new());
     }
-    let xids: Vec<String> = prepared.iter().map(Held::low_xid).collect();
+    let xids: Vec<String> = prepared.iter().map(PreparedRow::low_xid).collect();
     let counted = seen(counted(session, &xids).await)?;
     let waiting = seen(waiting(session, &xids).await)?;
-    let finding = |held: Held| {
+    let finding = |held: PreparedRow| {
         let xid = held.low_xid();
         let mut finding = BranchFinding::prepared(held.name, held.evidence);
         finding.prepared_for = Some(held.prepared_for);
@@ -277,13 +281,16 @@ fn seen<T>(read: Result<T, sqlx::Error>) -> Result<Result<T, String>, sqlx::Erro
     }
 }
 
-async fn counted(session: &mut PgConnection, xids: &[String]) -> Result<HashMap<String, Locks>, sqlx::Error> {
+async fn counted(
+    session: &mut PgConnection,
+    xids: &[String],
+) -> Result<HashMap<String, PreparedLocks>, sqlx::Error> {
     let sql = Sql::default().text(HELD).text(COUNTED);
     let rows = sqlx::query(sql.trusted()).bind(xids).fetch_all(session).await?;
     let count = |row: &PgRow| {
         let count: i64 = row.try_get(1)?;
         let count = u32::try_from(count).unwrap_or(u32::MAX);
-        Ok((row.try_get(0)?, Locks { count, tables: row.try_get(2)? }))
+        Ok((row.try_get(0)?, PreparedLocks { count, tables: row.try_get(2)? }))
     };
     rows.iter().map(count).collect()
 }
@@ -314,7 +321,7 @@ fn seconds(seconds: f64) -> Duration {
 
 /// Adds a note if another execution is prepared than was asked about, and says how that one ended.
 async fn mind_other(
-    inner: &Inner,
+    inner: &PostgresDatabase,
     session: &mut PgConnection,
     question: &BranchQuestion,
     prepared: &mut BranchFinding,
@@ -343,7 +350,7 @@ async fn mind_other(
 
 /// How a branch that is not prepared has ended.
 async fn gone(
-    inner: &Inner,
+    inner: &PostgresDatabase,
     session: &mut PgConnection,
     question: &BranchQuestion,
 ) -> Result<BranchFinding, sqlx::Error> {
@@ -373,7 +380,7 @@ async fn gone(
 
 /// How an execution that is not prepared has ended, if its xid proves anything.
 async fn by_evidence(
-    inner: &Inner,
+    inner: &PostgresDatabase,
     session: &mut PgConnection,
     question: &BranchQuestion,
     evidence: &Evidence,
@@ -383,29 +390,32 @@ async fn by_evidence(
     let Some((xid, anchor)) = evidence::read(evidence) else {
         return Ok(unknown.with_note("its evidence was not written by this version for PostgreSQL"));
     };
-    let fate = match seen(finish::see_fate(inner, session, &question.name, xid, &anchor).await)? {
-        Ok(fate) => fate,
-        Err(why) => return Ok(unknown.with_note(format!("its transaction could not be looked up: {why}"))),
-    };
-    Ok(match fate {
-        Seen { fate: Fate::Committed, .. } => found(BranchPresence::Committed),
-        Seen { fate: Fate::Aborted, .. } => found(BranchPresence::Aborted),
-        Seen { fate: Fate::InProgress, .. } if evidence.is_of_last_branch() => found(BranchPresence::Open)
+    let execution_outcome =
+        match seen(finish::read_outcome(inner, session, &question.name, xid, &anchor).await)? {
+            Ok(execution_outcome) => execution_outcome,
+            Err(why) => {
+                return Ok(unknown.with_note(format!("its transaction could not be looked up: {why}")));
+            }
+        };
+    Ok(match execution_outcome {
+        ObservedOutcome { execution_outcome: EvidenceOutcome::Committed, .. } => found(BranchPresence::Committed),
+        ObservedOutcome { execution_outcome: EvidenceOutcome::Aborted, .. } => found(BranchPresence::Aborted),
+        ObservedOutcome { execution_outcome: EvidenceOutcome::InProgress, .. } if evidence.is_of_last_branch() => found(BranchPresence::Open)
             .with_note("it is in the log's database, and commits together with the decision"),
-        Seen { fate: Fate::InProgress, .. } => unknown.with_note(format!(
+        ObservedOutcome { execution_outcome: EvidenceOutcome::InProgress, .. } => unknown.with_note(format!(
             "its transaction {xid} has not ended and is not prepared in this database: it is ending \
              now, or is prepared in another database of this server"
         )),
-        Seen { fate: Fate::Elsewhere, .. } => unknown.with_note(format!(
+        ObservedOutcome { execution_outcome: EvidenceOutcome::Elsewhere, .. } => unknown.with_note(format!(
             "it was prepared on another server (system identifier {}, timeline {}): this database was restored or \
              replaced since the vote, or is another one, so its transaction's number proves nothing here",
             anchor.system, anchor.timeline
         )),
-        Seen { fate: Fate::Unprovable, holds: false } => unknown.with_note(
+        ObservedOutcome { execution_outcome: EvidenceOutcome::Unprovable, holds: false } => unknown.with_note(
             "the database was restored, failed over or replaced since the vote, so its transaction's number \
              no longer proves anything",
         ),
-        Seen { fate: Fate::Unprovable, holds: true } => {
+        ObservedOutcome { execution_outcome: EvidenceOutcome::Unprovable, holds: true } => {
             unknown.with_note(format!("its transaction {xid} ended too long ago to be looked up"))
         }
     })

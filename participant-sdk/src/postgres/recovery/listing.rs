@@ -9,11 +9,14 @@ use tokio::time::timeout;
 
 use super::evidence::{self, Anchor};
 use crate::participant::resource::{HookError, PreparedBranch};
-use crate::postgres::state::Inner;
+use crate::postgres::state::PostgresDatabase;
 use crate::sql::limits::bounded;
 
 /// The hook `recover`: lists the names of our cluster only.
-pub(crate) async fn recover(inner: &Inner, prefix: &str) -> Result<Vec<PreparedBranch>, HookError> {
+pub(crate) async fn recover(
+    inner: &PostgresDatabase,
+    prefix: &str,
+) -> Result<Vec<PreparedBranch>, HookError> {
     // Wait behind the branches whose decisions are known. After an outage those are the most, and they need not
     // be listed once they have ended. But limit the wait, since only this list finds the others.
     let _turn = timeout(LISTING_TURN.get(), inner.phase_two().turns.acquire()).await;

@@ -18,10 +18,10 @@ use sqlx::PgConnection;
 
 use super::evidence::{self, Anchor};
 use crate::participant::resource::HookError;
-use crate::postgres::branch::finish::see_fate;
+use crate::postgres::branch::finish::read_outcome;
 use crate::postgres::sessions::sql::is_lost;
-use crate::postgres::state::Inner;
-use crate::sql::ending::Fate;
+use crate::postgres::state::PostgresDatabase;
+use crate::sql::ending::EvidenceOutcome;
 use crate::sql::limits::bounded;
 use crate::sql::losses::Losses;
 
@@ -35,13 +35,13 @@ type Commit = (PreparedName, Evidence);
 
 /// The last commits of a resource, and those that are known to be lost.
 #[derive(Debug, Default)]
-pub(crate) struct Commits {
-    state: Mutex<State>,
+pub(crate) struct RecentCommits {
+    state: Mutex<RecentCommitsState>,
     losses: Losses,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct RecentCommitsState {
     /// By the [place](pactum_guards::place) of the session that committed them, so that the commits at a new primary do not
     /// push out those that it lacks. The oldest come first.
     servers: VecDeque<(Arc<str>, VecDeque<Commit>)>,
@@ -50,8 +50,8 @@ struct State {
     from_log: Vec<Commit>,
 }
 
-impl Commits {
-    fn lock(&self) -> MutexGuard<'_, State> {
+impl RecentCommits {
+    fn lock(&self) -> MutexGuard<'_, RecentCommitsState> {
         self.state.lock()
     }
 
@@ -90,7 +90,7 @@ impl Commits {
         !self.lock().from_log.is_empty()
     }
 
-    /// Forgets commits whose fate is known.
+    /// Forgets commits whose outcome is known.
     fn settle(&self, known: &BTreeSet<PreparedName>) {
         let mut state = self.lock();
         state.from_log.clear();
@@ -109,7 +109,7 @@ fn push<T>(queue: &mut VecDeque<T>, item: T, max: usize) {
 }
 
 /// Fetches the latest commits from the log, unless that was done for this server.
-pub(crate) async fn ask_log(inner: &Inner) {
+pub(crate) async fn ask_log(inner: &PostgresDatabase) {
     let place = Arc::clone(&inner.phase_two().connections.purpose().place());
     let enlister = inner.settings().enlister.clone();
     if inner.commits.lock().asked_at.as_ref() != Some(&place)
@@ -122,7 +122,7 @@ pub(crate) async fn ask_log(inner: &Inner) {
 }
 
 /// Looks for lost commits, and returns whether that has worked. This sends no statement while the server stays the same.
-pub(crate) async fn look(inner: &Inner) -> bool {
+pub(crate) async fn look(inner: &PostgresDatabase) -> bool {
     let found = find(inner).await;
     if let Err(error) = &found {
         tracing::warn!(resource = %inner.name, %error, "it is not known yet whether the database has lost commits");
@@ -131,12 +131,12 @@ pub(crate) async fn look(inner: &Inner) -> bool {
 }
 
 /// Reports those that were found to a coordinator.
-pub(crate) async fn report(inner: &Inner) {
+pub(crate) async fn report(inner: &PostgresDatabase) {
     let enlister = inner.settings().enlister.clone();
     inner.commits.losses.report(&inner.name, enlister).await;
 }
 
-async fn find(inner: &Inner) -> Result<(), HookError> {
+async fn find(inner: &PostgresDatabase) -> Result<(), HookError> {
     let commits = {
         let place = Arc::clone(&inner.phase_two().connections.purpose().place());
         inner.commits.not_at(&place)
@@ -150,7 +150,7 @@ async fn find(inner: &Inner) -> Result<(), HookError> {
 }
 
 async fn compare(
-    inner: &Inner,
+    inner: &PostgresDatabase,
     session: &mut PgConnection,
     mut commits: Vec<Commit>,
 ) -> Result<(), sqlx::Error> {
@@ -173,10 +173,10 @@ async fn compare(
         let end = fork.filter(|_| then.timeline < now.timeline).unwrap_or(now.position);
         // One that is prepared again is committed again (D5).
         if then.position > end && evidence::prepared_xid(session, &name).await?.is_none() {
-            match see_fate(inner, session, &name, xid, &then).await?.fate {
-                Fate::Aborted => lost.push((name.clone(), HeuristicOutcome::Aborted)),
-                Fate::Unprovable => lost.push((name.clone(), HeuristicOutcome::Hazard)),
-                Fate::Committed | Fate::InProgress | Fate::Elsewhere => {}
+            match read_outcome(inner, session, &name, xid, &then).await?.execution_outcome {
+                EvidenceOutcome::Aborted => lost.push((name.clone(), HeuristicOutcome::Aborted)),
+                EvidenceOutcome::Unprovable => lost.push((name.clone(), HeuristicOutcome::Hazard)),
+                EvidenceOutcome::Committed | EvidenceOutcome::InProgress | EvidenceOutcome::Elsewhere => {}
             }
         }
         known.insert(name);
@@ -187,7 +187,7 @@ async fn compare(
 }
 
 /// Where a promoted server has left the history of its primary. It knows that until it restarts.
-async fn fork(inner: &Inner, session: &mut PgConnection) -> Result<Option<u64>, sqlx::Error> {
+async fn fork(inner: &PostgresDatabase, session: &mut PgConnection) -> Result<Option<u64>, sqlx::Error> {
     let query = sqlx::query_scalar("SELECT pg_catalog.pg_last_wal_replay_lsn()::text");
     let position: Option<String> = match query.fetch_one(session).await {
         Err(error) if is_lost(&error) => return Err(error),
@@ -215,7 +215,7 @@ mod tests {
 
     #[test]
     fn commits_at_a_new_server_do_not_push_out_those_of_the_former_one() {
-        let (commits, evidence) = (Commits::default(), Evidence::new("1", "a"));
+        let (commits, evidence) = (RecentCommits::default(), Evidence::new("1", "a"));
         for number in 0..=COMMITS_MAX {
             commits.remember("former".into(), &name(number), &evidence);
         }

@@ -3,7 +3,7 @@
 
 use futures::future::BoxFuture;
 use pactum_core::id::PreparedName;
-use pactum_core::verdict::Fate;
+use pactum_core::verdict::ExecutionOutcome;
 use pactum_core::vote::Evidence;
 
 use super::evidence;
@@ -16,20 +16,23 @@ use crate::sql::limits::bounded;
 impl PostgresResource {
     /// What became of the execution that voted with this evidence. Changes nothing. No part of the SDK's interface.
     #[doc(hidden)]
-    pub fn fate<'a>(
+    pub fn execution_outcome<'a>(
         &'a self,
         name: &'a PreparedName,
         voted: &'a Evidence,
-    ) -> BoxFuture<'a, Result<Fate, HookError>> {
+    ) -> BoxFuture<'a, Result<ExecutionOutcome, HookError>> {
         Box::pin(async move {
-            let Some((xid, anchor)) = evidence::read(voted) else { return Ok(Fate::Unprovable) };
+            let Some((xid, anchor)) = evidence::read(voted) else { return Ok(ExecutionOutcome::Unprovable) };
             let mut control = self.inner.monitoring().acquire().await?;
-            let seen = bounded(finish::see_fate(&self.inner, control.session(), name, xid, &anchor)).await;
-            Ok(match control.conclude(seen, "finding out how the branch ended")?.fate {
-                ending::Fate::Committed => Fate::Committed,
-                ending::Fate::Aborted => Fate::Aborted,
-                ending::Fate::InProgress => Fate::InProgress,
-                ending::Fate::Unprovable | ending::Fate::Elsewhere => Fate::Unprovable,
+            let seen =
+                bounded(finish::read_outcome(&self.inner, control.session(), name, xid, &anchor)).await;
+            Ok(match control.conclude(seen, "finding out how the branch ended")?.execution_outcome {
+                ending::EvidenceOutcome::Committed => ExecutionOutcome::Committed,
+                ending::EvidenceOutcome::Aborted => ExecutionOutcome::Aborted,
+                ending::EvidenceOutcome::InProgress => ExecutionOutcome::InProgress,
+                ending::EvidenceOutcome::Unprovable | ending::EvidenceOutcome::Elsewhere => {
+                    ExecutionOutcome::Unprovable
+                }
             })
         })
     }

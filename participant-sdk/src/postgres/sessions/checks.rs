@@ -14,8 +14,8 @@ use sqlx::{PgConnection, Row as _};
 use super::notices::can_hear;
 use super::sql::{SYNCHRONOUS, Sql, names, simple};
 use crate::participant::resource::{HookError, Registration};
-use crate::postgres::state::Inner;
-use crate::sql::database::Database as _;
+use crate::postgres::state::PostgresDatabase;
+use crate::sql::database::SqlDatabase as _;
 use crate::sql::errors::{describe, unsettled};
 use crate::sql::limits::bounded;
 use crate::sql::pooler;
@@ -71,7 +71,7 @@ const TRIAL: &str = ", pg_catalog.pg_logical_emit_message(true, 'pactum', 'probe
      WHERE pg_try_advisory_xact_lock(hashtextextended('pactum-probe', 0))";
 
 /// The hook `check`.
-pub(crate) async fn check(inner: &Inner) -> Result<Registration, HookError> {
+pub(crate) async fn check(inner: &PostgresDatabase) -> Result<Registration, HookError> {
     let found = inner.follower.found().await;
     found.map_err(|error| HookError::new(format!("resource {}: {}", inner.name, describe(&error))))?;
     // Once: it takes new connections, and this runs before each attach. `connections.rs` notices a later change.
@@ -109,7 +109,7 @@ fn was_ended(error: &sqlx::Error) -> bool {
 }
 
 /// The hook `why_unfit`. It logs in again, because an open session outlasts a revoked login and changed defaults.
-pub(crate) async fn why_unfit(inner: &Inner) -> Result<Option<String>, HookError> {
+pub(crate) async fn why_unfit(inner: &PostgresDatabase) -> Result<Option<String>, HookError> {
     let mut control = match inner.phase_two().connections.one_more().await {
         Ok(control) => control,
         Err(failed) => return failed.into_unfit(),
@@ -119,7 +119,7 @@ pub(crate) async fn why_unfit(inner: &Inner) -> Result<Option<String>, HookError
 }
 
 async fn probe(
-    inner: &Inner,
+    inner: &PostgresDatabase,
     session: &mut PgConnection,
 ) -> Result<Result<Option<String>, HookError>, sqlx::Error> {
     let unfit = |why: &str| Ok(Ok(Some(why.to_owned())));
@@ -150,7 +150,7 @@ async fn probe(
 
 /// Returns the row of [`FACTS`], or why the database cannot take part.
 async fn apply_rules(
-    inner: &Inner,
+    inner: &PostgresDatabase,
     session: &mut PgConnection,
 ) -> Result<Result<PgRow, HookError>, sqlx::Error> {
     // Check the version first, since an old server cannot parse the other query.
@@ -213,7 +213,7 @@ async fn apply_rules(
 }
 
 async fn ask(
-    inner: &Inner,
+    inner: &PostgresDatabase,
     session: &mut PgConnection,
 ) -> Result<Result<Registration, HookError>, sqlx::Error> {
     let facts = match apply_rules(inner, session).await? {
@@ -256,7 +256,10 @@ async fn ask(
 }
 
 /// Notes whether the server has `pg_stat_statements`. Returns what a superuser must run to protect its entries.
-async fn check_statistics(inner: &Inner, session: &mut PgConnection) -> Result<Option<String>, sqlx::Error> {
+async fn check_statistics(
+    inner: &PostgresDatabase,
+    session: &mut PgConnection,
+) -> Result<Option<String>, sqlx::Error> {
     let tracking = Tracking::of(session).await?;
     inner.usual.set_tracking(tracking);
     let Some(tracking) = tracking else { return Ok(None) };
@@ -275,7 +278,7 @@ fn identity(system: &impl Display, database: &str) -> String {
     format!("postgresql:{system}/{database}")
 }
 
-async fn warn_of_others(inner: &Inner, session: &mut PgConnection) -> Result<(), sqlx::Error> {
+async fn warn_of_others(inner: &PostgresDatabase, session: &mut PgConnection) -> Result<(), sqlx::Error> {
     let others = sqlx::query(OTHERS).bind(PreparedName::PREFIX).fetch_one(session).await?;
     let (owners, count): (Option<String>, i64) = (others.try_get(0)?, others.try_get(1)?);
     if let Some(owners) = owners {
@@ -341,7 +344,7 @@ async fn settings(
 }
 
 /// Refuses a server that would break a promise.
-fn judge(inner: &Inner, facts: &PgRow) -> Result<Result<(), HookError>, sqlx::Error> {
+fn judge(inner: &PostgresDatabase, facts: &PgRow) -> Result<Result<(), HookError>, sqlx::Error> {
     let name = &inner.name;
     let waits_for_standbys = !facts.try_get::<String, _>("standby_names")?.is_empty();
     let room: i32 = facts.try_get("room")?;
@@ -382,7 +385,7 @@ fn judge(inner: &Inner, facts: &PgRow) -> Result<Result<(), HookError>, sqlx::Er
 }
 
 /// Notes how many branches can be prepared, and warns about weak settings.
-fn note_limits(inner: &Inner, facts: &PgRow) -> Result<(), sqlx::Error> {
+fn note_limits(inner: &PostgresDatabase, facts: &PgRow) -> Result<(), sqlx::Error> {
     let (name, room) = (&inner.name, facts.try_get::<i32, _>("room")?);
     inner.declared.turns.set_room(room.unsigned_abs() as usize);
     let prepared: i64 = facts.try_get("prepared")?;

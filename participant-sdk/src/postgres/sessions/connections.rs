@@ -19,13 +19,13 @@ use crate::postgres::owned::statements::Facts;
 use crate::sql::connections;
 use crate::sql::errors::describe;
 
-pub(crate) type Connections = connections::Connections<Purpose>;
-pub(crate) type Control = connections::Control<Purpose>;
+pub(crate) type Connections = connections::Connections<PostgresSetup>;
+pub(crate) type Control = connections::Control<PostgresSetup>;
 
 /// What connections are for.
 #[derive(Debug)]
-pub(crate) struct Purpose {
-    task: Task,
+pub(crate) struct PostgresSetup {
+    task: SessionPurpose,
     /// The role of the connections, once one was made.
     role: OnceLock<Identifier>,
     is_superuser: AtomicBool,
@@ -35,7 +35,7 @@ pub(crate) struct Purpose {
 }
 
 #[derive(Debug)]
-pub(crate) enum Task {
+pub(crate) enum SessionPurpose {
     /// Ending branches, as the role that owns them if there is one. No time limit of the service may apply: a
     /// commit that is cancelled while it waits for a standby returns success with a warning.
     PhaseTwo { owner: Option<Identifier> },
@@ -47,8 +47,8 @@ pub(crate) enum Task {
     Owned,
 }
 
-impl From<Task> for Purpose {
-    fn from(task: Task) -> Self {
+impl From<SessionPurpose> for PostgresSetup {
+    fn from(task: SessionPurpose) -> Self {
         Self {
             task,
             role: OnceLock::new(),
@@ -59,7 +59,7 @@ impl From<Task> for Purpose {
     }
 }
 
-impl Purpose {
+impl PostgresSetup {
     /// Whether the role may end the branches of all others.
     pub(crate) fn is_superuser(&self) -> bool {
         self.is_superuser.load(Ordering::Relaxed)
@@ -77,16 +77,16 @@ impl Purpose {
 
 /// The server process behind a session, and the statements that it knows.
 #[derive(Debug)]
-pub(crate) struct Known {
+pub(crate) struct SessionFacts {
     pid: String,
     standby: bool,
     pub(crate) place: Arc<str>,
-    pub(crate) statements: session_state::Known,
-    /// Set for [`Task::Owned`].
+    pub(crate) statements: session_state::StatementFacts,
+    /// Set for [`SessionPurpose::Owned`].
     pub(crate) owned: Option<Arc<Facts>>,
 }
 
-impl Known {
+impl SessionFacts {
     /// The server process behind the session.
     pub(crate) fn pid(&self) -> Option<i32> {
         self.pid.parse().ok()
@@ -130,9 +130,9 @@ fn may_start_soon(error: &sqlx::Error) -> bool {
         || matches!(code(error).as_deref(), Some("53300" | "57P03"))
 }
 
-impl connections::Purpose for Purpose {
+impl connections::SessionSetup for PostgresSetup {
     type Database = Postgres;
-    type Known = Known;
+    type Known = SessionFacts;
 
     async fn admit(options: &PgConnectOptions) -> Result<(), sqlx::Error> {
         loop {
@@ -144,25 +144,25 @@ impl connections::Purpose for Purpose {
         }
     }
 
-    async fn knock(options: &PgConnectOptions) -> std::io::Result<()> {
-        super::ping::knock(options).await
+    async fn ping(options: &PgConnectOptions) -> std::io::Result<()> {
+        super::ping::ping(options).await
     }
 
-    async fn set_up(&self, connection: &mut PgConnection) -> Result<Known, sqlx::Error> {
+    async fn set_up(&self, connection: &mut PgConnection) -> Result<SessionFacts, sqlx::Error> {
         pactum_guards::statistics::spare(connection).await?;
-        let (mut statements, mut owned) = (session_state::Known::default(), None);
+        let (mut statements, mut owned) = (session_state::StatementFacts::default(), None);
         let sql = match &self.task {
-            Task::PhaseTwo { owner: None } => Some(Sql::default().text(SET_UP_PHASE_TWO)),
-            Task::PhaseTwo { owner: Some(role) } => {
+            SessionPurpose::PhaseTwo { owner: None } => Some(Sql::default().text(SET_UP_PHASE_TWO)),
+            SessionPurpose::PhaseTwo { owner: Some(role) } => {
                 Some(Sql::default().text(SET_UP_PHASE_TWO).text("; SET ROLE ").splice(role))
             }
-            Task::Monitoring => Some(Sql::default().text(SET_UP_MONITORING)),
-            Task::Working => {
+            SessionPurpose::Monitoring => Some(Sql::default().text(SET_UP_MONITORING)),
+            SessionPurpose::Working => {
                 let answers = run(connection, Sql::default().text(session_state::SET_UP)).await?;
-                statements = session_state::Known::read(&answers)?;
+                statements = session_state::StatementFacts::read(&answers)?;
                 None
             }
-            Task::Owned => {
+            SessionPurpose::Owned => {
                 owned = Some(Arc::new(owned::statements::set_up(connection).await?));
                 None
             }
@@ -177,15 +177,15 @@ impl connections::Purpose for Purpose {
             self.is_superuser.store(is_superuser, Ordering::Relaxed);
             *self.place() = Arc::clone(&place);
         }
-        Ok(Known { pid, standby, place, statements, owned })
+        Ok(SessionFacts { pid, standby, place, statements, owned })
     }
 
-    fn refuse(&self, known: &Known) -> Option<HookError> {
+    fn refuse(&self, known: &SessionFacts) -> Option<HookError> {
         let standby = "no connection to the primary: this server is a standby (pg_is_in_recovery)";
         known.standby.then(|| HookError::new(standby))
     }
 
-    async fn test(&self, connection: &mut PgConnection, known: &Known) -> Result<(), String> {
+    async fn test(&self, connection: &mut PgConnection, known: &SessionFacts) -> Result<(), String> {
         let who = who(connection).await.map_err(|error| format!("has ended: {error}"))?;
         if who.pid != known.pid {
             tracing::warn!(
@@ -202,7 +202,7 @@ impl connections::Purpose for Purpose {
             return HookError::new(format!("no connection to the database: {explained}"));
         }
         let refused = matches!(code(error).as_deref(), Some("42501" | "22023"));
-        let Task::PhaseTwo { owner: Some(owner) } = &self.task else {
+        let SessionPurpose::PhaseTwo { owner: Some(owner) } = &self.task else {
             return HookError::new(format!("no connection to the database: {}", describe(error)));
         };
         if !refused {
@@ -228,19 +228,20 @@ impl connections::Purpose for Purpose {
         (then.get_host(), then.get_port()) != (now.get_host(), now.get_port())
     }
 
-    fn is_used_up(known: &Known) -> bool {
+    fn is_used_up(known: &SessionFacts) -> bool {
         // A session that has found its server read-only lacks the guard against writes after a rollback.
         known.statements.is_full()
             || known.owned.as_ref().is_some_and(|facts| !facts.before.writes_by_default)
     }
 
     fn may_log_statements(&self) -> bool {
-        matches!(self.task, Task::Owned)
+        matches!(self.task, SessionPurpose::Owned)
     }
 
     fn idle_max(&self) -> Option<Duration> {
         // A gateway lets no transaction join while it cannot look at the database.
-        let is_needed = !matches!(self.task, Task::Monitoring) || self.is_of_gateway.load(Ordering::Relaxed);
+        let is_needed =
+            !matches!(self.task, SessionPurpose::Monitoring) || self.is_of_gateway.load(Ordering::Relaxed);
         (!is_needed).then_some(LOOKING_IDLE_MAX.get())
     }
 }

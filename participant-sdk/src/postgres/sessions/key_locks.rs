@@ -35,7 +35,7 @@ pub(crate) fn name(scope: &str, key: &str) -> String {
 
 /// The locks of one resource.
 #[derive(Default)]
-pub(crate) struct Locks {
+pub(crate) struct KeyLocks {
     /// Each running call has at most two orders in this queue.
     keeper: Mutex<Option<mpsc::UnboundedSender<Order>>>,
     numbers: AtomicU64,
@@ -48,24 +48,24 @@ pub(crate) struct Lock {
 }
 
 enum Order {
-    Take(u64, Entry),
+    Take(u64, LockRequest),
     Free(u64),
 }
 
-struct Entry {
+struct LockRequest {
     name: String,
     until: Instant,
     /// Gets a value if another session has the lock, and is dropped otherwise.
     busy: Option<oneshot::Sender<()>>,
 }
 
-impl Locks {
+impl KeyLocks {
     /// Returns `None` if another process has the lock.
     pub(crate) async fn try_take(&self, connections: &Connections, name: &str, tx: &Context) -> Option<Lock> {
         let number = self.numbers.fetch_add(1, Ordering::Relaxed);
         let lock = Lock { number, keeper: self.keeper(connections) };
         let (busy, is_busy) = oneshot::channel();
-        let entry = Entry { name: name.to_owned(), until: tx.deadline().into(), busy: Some(busy) };
+        let entry = LockRequest { name: name.to_owned(), until: tx.deadline().into(), busy: Some(busy) };
         lock.keeper.send(Order::Take(number, entry)).ok();
         let patience = IDLE_ANSWER_TIME_MAX.get().min(tx.time_left() / 2);
         let is_busy = matches!(timeout(patience, is_busy).await, Ok(Ok(())));
@@ -99,8 +99,8 @@ struct Keeper {
     connects_from: Instant,
     /// When the server expects the next statement.
     due: Instant,
-    wanted: BTreeMap<u64, Entry>,
-    held: BTreeMap<u64, Entry>,
+    wanted: BTreeMap<u64, LockRequest>,
+    held: BTreeMap<u64, LockRequest>,
     unwanted: Vec<String>,
 }
 

@@ -19,8 +19,8 @@ use sqlx::{PgConnection, Row as _};
 
 use super::sql::{Sql, conflicts, simple};
 use crate::participant::resource::HookError;
-use crate::postgres::state::Inner;
-use crate::sql::ages::Look;
+use crate::postgres::state::PostgresDatabase;
+use crate::sql::ages::AgesView;
 use crate::sql::full_pool::{FullPool, report};
 use crate::sql::limits::prompt;
 use crate::sql::lock_waits::{Edge, SessionName, by_branch};
@@ -103,7 +103,7 @@ const TERMINATE: &str = "SELECT pg_terminate_backend(pid, 1500) FROM pg_catalog.
       WHERE pid = $1 AND starts_with(query, '/*' || $2 || '*/')";
 
 /// The hook `lock_waits`.
-pub(crate) async fn lock_waits(inner: &Inner) -> Result<Vec<LockWait>, HookError> {
+pub(crate) async fn lock_waits(inner: &PostgresDatabase) -> Result<Vec<LockWait>, HookError> {
     let Some(look) = inner.ages.look(inner.pool.status().max) else { return Ok(Vec::new()) };
     if let Some(tenant) = inner.tenant.get()
         && !tenant.may_have_waits().await
@@ -122,7 +122,7 @@ pub(crate) async fn lock_waits(inner: &Inner) -> Result<Vec<LockWait>, HookError
 }
 
 /// The server processes that wait for a lock of a prepared branch, with that branch's transaction.
-pub(crate) async fn behind_prepared(inner: &Inner) -> Result<Vec<(i32, Gid)>, HookError> {
+pub(crate) async fn behind_prepared(inner: &PostgresDatabase) -> Result<Vec<(i32, Gid)>, HookError> {
     if let Some(tenant) = inner.tenant.get()
         && !tenant.may_have_waits().await
     {
@@ -136,7 +136,10 @@ pub(crate) async fn behind_prepared(inner: &Inner) -> Result<Vec<(i32, Gid)>, Ho
 }
 
 /// The hook `cancel_waits_for`. Only the sessions of the resource's own login are touched.
-pub(crate) async fn cancel_behind(inner: &Inner, branches: &[PreparedName]) -> Result<(), HookError> {
+pub(crate) async fn cancel_behind(
+    inner: &PostgresDatabase,
+    branches: &[PreparedName],
+) -> Result<(), HookError> {
     const CANCEL_OWN: &str = "SELECT pg_cancel_backend(pid) FROM pg_catalog.pg_stat_activity \
         WHERE pid = $1 AND usename = session_user AND wait_event_type = 'Lock'";
     for (pid, gid) in behind_prepared(inner).await? {
@@ -157,7 +160,7 @@ pub(crate) async fn cancel_behind(inner: &Inner, branches: &[PreparedName]) -> R
 /// Reads the waits for locks and the full pools of all processes, and tells of this one's.
 async fn ask(
     session: &mut PgConnection,
-    look: &Look,
+    look: &AgesView,
 ) -> Result<(Vec<Edge<i32>>, Vec<FullPool>), sqlx::Error> {
     let (edges, shown) = read(session, look.wait_min).await?;
     let mut pools = [look.pool.as_slice(), &shown].concat();
@@ -188,19 +191,19 @@ async fn read(
 }
 
 /// The hook `stop_waiting`.
-pub(crate) async fn stop_waiting(inner: &Inner, name: &PreparedName) {
+pub(crate) async fn stop_waiting(inner: &PostgresDatabase, name: &PreparedName) {
     inner.ages.abort(name);
     cancel(inner, SessionName::new(name), CANCEL).await;
 }
 
 /// Cancels the service's statement in an aborted branch, which keeps the branch's locks for as long as it runs.
-pub(crate) async fn stop_statement(inner: &Inner, name: &PreparedName) {
+pub(crate) async fn stop_statement(inner: &PostgresDatabase, name: &PreparedName) {
     // A role that may not terminate sessions cannot run `STOP`, but can still end a lock wait.
     cancel(inner, SessionName::new(name), CANCEL).await;
     cancel(inner, SessionName::new(name), STOP).await;
 }
 
-async fn cancel(inner: &Inner, name: SessionName, sql: &'static str) {
+async fn cancel(inner: &PostgresDatabase, name: SessionName, sql: &'static str) {
     let Ok(mut control) = inner.monitoring().acquire().await else { return };
     let _cancelling = inner.cancelling.begin().await;
     let cancel = sqlx::query(sql).bind(name.to_string()).execute(control.session());
@@ -211,7 +214,7 @@ async fn cancel(inner: &Inner, name: SessionName, sql: &'static str) {
 }
 
 /// Ends the server process that was sent the branch's statements on a connection that is lost, and waits for its end.
-pub(crate) async fn terminate(inner: &Inner, pid: i32, name: &PreparedName) {
+pub(crate) async fn terminate(inner: &PostgresDatabase, pid: i32, name: &PreparedName) {
     let ending = async {
         let mut control = inner.monitoring().acquire().await?;
         let end = sqlx::query(TERMINATE).bind(pid).bind(SessionName::new(name).to_string());
@@ -249,7 +252,7 @@ mod tests {
     use super::*;
     use crate::participant::resource::Resource as _;
     use crate::postgres::PostgresResource;
-    use crate::postgres::declared::plans::Message;
+    use crate::postgres::declared::plans::CommandBatch;
     use crate::sql::options::BeginOptions;
     use crate::testing::branch_context;
 
@@ -281,7 +284,8 @@ mod tests {
             [(); 2].map(|()| branch_context(&Cluster::new("test").unwrap(), Duration::ZERO).name);
         let mut session = PgConnection::connect(&url).await.unwrap();
         for (sent_by, survives) in [(&other, true), (&lost, false)] {
-            let (sql, _) = Message::new(sent_by).command(|sql| sql.text("SELECT pg_backend_pid()")).finish();
+            let (sql, _) =
+                CommandBatch::new(sent_by).command(|sql| sql.text("SELECT pg_backend_pid()")).finish();
             let pid = simple(&mut session, sql).await.unwrap()[0].get(0);
             terminate(&resource.inner, pid, &lost).await;
             assert_eq!(session.ping().await.is_ok(), survives);

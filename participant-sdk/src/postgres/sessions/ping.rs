@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 /// The two 32-bit words of PostgreSQL's `SSLRequest` message: its length and its request code.
 const SSL_REQUEST: [u32; 2] = [8, 80_877_103];
 
-pub(super) async fn knock(options: &PgConnectOptions) -> io::Result<()> {
+pub(super) async fn ping(options: &PgConnectOptions) -> io::Result<()> {
     let (host, port) = (options.get_host(), options.get_port());
     #[cfg(unix)]
     if let Some(folder) = options.get_socket().cloned().or_else(|| host.starts_with('/').then(|| host.into()))

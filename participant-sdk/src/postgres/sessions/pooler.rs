@@ -11,13 +11,13 @@ use super::sql::{Sql, one_row, run};
 use crate::participant::resource::HookError;
 use crate::postgres::branch::same_database;
 use crate::postgres::driver::Pooled;
-use crate::postgres::state::Inner;
+use crate::postgres::state::PostgresDatabase;
 use crate::sql::errors::unsettled;
 use crate::sql::limits::bounded;
 use crate::sql::pool::Doubtful;
-use crate::sql::pooler::Served;
+use crate::sql::pooler::ServerSession;
 
-impl Served for PgConnection {
+impl ServerSession for PgConnection {
     const CURE: &'static str = "a pooler between here and the database runs in transaction mode, but session mode is \
          required (PgBouncer: pool_mode = session for all logins that take part, or connect to the server itself)";
 
@@ -36,7 +36,7 @@ const WHO: &str = concat!(
 
 /// Checks a pool that does not have the options of the resource's own connections: it may lead through a pooler although
 /// these do not, to another database, or have another login. The connections that this takes are closed.
-pub(crate) async fn check_pool(inner: &Inner) -> Result<(), HookError> {
+pub(crate) async fn check_pool(inner: &PostgresDatabase) -> Result<(), HookError> {
     let take = || inner.pool.acquire().map_ok(Doubtful::new);
     let owner = inner.phase_two().connections.role().await?;
     let asked = bounded(async {

@@ -128,7 +128,7 @@ pub(crate) fn column(row: &PgRow, index: usize) -> Result<String, sqlx::Error> {
 
 /// The database errors that the protocol distinguishes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Refused {
+pub(crate) enum KnownError {
     /// 42704: no branch of that name is prepared.
     Missing,
     /// 55000 at the end of a prepared branch: another session is ending it.
@@ -140,18 +140,18 @@ pub(crate) enum Refused {
 }
 
 /// Returns the kind of a database error, if the protocol distinguishes it.
-pub(crate) fn refusal(error: &sqlx::Error) -> Option<Refused> {
+pub(crate) fn refusal(error: &sqlx::Error) -> Option<KnownError> {
     match code(error)?.as_str() {
-        "42704" => Some(Refused::Missing),
-        "55000" => Some(Refused::Busy),
-        "23505" => Some(Refused::Exists),
-        "55P03" => Some(Refused::Lock),
+        "42704" => Some(KnownError::Missing),
+        "55000" => Some(KnownError::Busy),
+        "23505" => Some(KnownError::Exists),
+        "55P03" => Some(KnownError::Lock),
         _ => None,
     }
 }
 
 /// Whether the error means that this server takes no writes, so that another one should be asked. Check for
-/// [`Busy`](Refused::Busy) first.
+/// [`Busy`](KnownError::Busy) first.
 pub(crate) fn leads_astray(error: &sqlx::Error) -> bool {
     // During recovery, an order fails with 25006, and a query for the end of the WAL with 55000.
     matches!(code(error).as_deref(), Some("25006" | "55000"))

@@ -9,10 +9,10 @@ use crate::participant::examine::PreparedFindings;
 use crate::participant::resource::{HookError, PreparedBranch, Registration};
 use crate::postgres::recovery::{examine, listing, lost_commits};
 use crate::postgres::sessions::checks;
-use crate::postgres::state::Inner;
+use crate::postgres::state::PostgresDatabase;
 
 /// The hook `check`. It runs before each attach to each coordinator, so its result holds for the run of the server.
-pub(crate) async fn check(inner: &Inner) -> Result<Registration, HookError> {
+pub(crate) async fn check(inner: &PostgresDatabase) -> Result<Registration, HookError> {
     let checking = || Box::pin(checks::check(inner));
     let Some(tenant) = inner.tenant.get() else { return checking().await };
     let checked = tenant.state().checked.clone();
@@ -32,7 +32,7 @@ pub(crate) async fn check(inner: &Inner) -> Result<Registration, HookError> {
 
 /// The hook `why_unfit`. One of many databases is checked again only after a visit: because it has work, because the overview
 /// shows a change, or in rotation.
-pub(crate) async fn why_unfit(inner: &Inner) -> Result<Option<String>, HookError> {
+pub(crate) async fn why_unfit(inner: &PostgresDatabase) -> Result<Option<String>, HookError> {
     let checking = || Box::pin(checks::why_unfit(inner));
     let Some(tenant) = inner.tenant.get().filter(|tenant| tenant.is_one_of_many()) else {
         return checking().await;
@@ -50,20 +50,23 @@ pub(crate) async fn why_unfit(inner: &Inner) -> Result<Option<String>, HookError
 }
 
 /// Keeps a session for this branch until it has ended, or a later scan does not find it.
-pub(crate) fn may_be_prepared(inner: &Inner, name: &PreparedName) {
+pub(crate) fn may_be_prepared(inner: &PostgresDatabase, name: &PreparedName) {
     if let Some(tenant) = inner.tenant.get() {
         tenant.state().prepared.insert(name.clone(), Instant::now());
     }
 }
 
-pub(crate) fn has_ended(inner: &Inner, name: &PreparedName) {
+pub(crate) fn has_ended(inner: &PostgresDatabase, name: &PreparedName) {
     if let Some(tenant) = inner.tenant.get() {
         tenant.state().prepared.remove(name);
     }
 }
 
 /// The hook `recover`.
-pub(crate) async fn recover(inner: &Inner, prefix: &str) -> Result<Vec<PreparedBranch>, HookError> {
+pub(crate) async fn recover(
+    inner: &PostgresDatabase,
+    prefix: &str,
+) -> Result<Vec<PreparedBranch>, HookError> {
     let began = Instant::now();
     let found = scan_if_needed(inner, prefix).await?;
     for branch in &found {
@@ -76,7 +79,7 @@ pub(crate) async fn recover(inner: &Inner, prefix: &str) -> Result<Vec<PreparedB
     Ok(found)
 }
 
-async fn scan_if_needed(inner: &Inner, prefix: &str) -> Result<Vec<PreparedBranch>, HookError> {
+async fn scan_if_needed(inner: &PostgresDatabase, prefix: &str) -> Result<Vec<PreparedBranch>, HookError> {
     Box::pin(lost_commits::ask_log(inner)).await;
     let Some(tenant) = inner.tenant.get() else { return Box::pin(scan(inner, prefix)).await };
     let overview = tenant.overview().await;
@@ -93,7 +96,7 @@ async fn scan_if_needed(inner: &Inner, prefix: &str) -> Result<Vec<PreparedBranc
     tenant.visit(turn, Box::pin(scan(inner, prefix))).await
 }
 
-async fn scan(inner: &Inner, prefix: &str) -> Result<Vec<PreparedBranch>, HookError> {
+async fn scan(inner: &PostgresDatabase, prefix: &str) -> Result<Vec<PreparedBranch>, HookError> {
     let found = listing::recover(inner, prefix).await?;
     let tenant = inner.tenant.get().map(|tenant| (tenant, tenant.place()));
     if lost_commits::look(inner).await
@@ -106,19 +109,23 @@ async fn scan(inner: &Inner, prefix: &str) -> Result<Vec<PreparedBranch>, HookEr
 
 /// The hook `examine_all`.
 pub(crate) async fn examine_all(
-    inner: &Inner,
+    inner: &PostgresDatabase,
     prefix: &str,
     limit: usize,
 ) -> Result<PreparedFindings, HookError> {
     let mut found = examine_if_needed(inner, prefix, limit).await?;
     if let Some(tenant) = inner.tenant.get() {
-        let told = tenant.server().strays_told_by(tenant);
+        let told = tenant.server().orphans_told_by(tenant);
         found.problems.extend(told.iter().map(|stray| orphans::problem(&inner.name, stray)));
     }
     Ok(found)
 }
 
-async fn examine_if_needed(inner: &Inner, prefix: &str, limit: usize) -> Result<PreparedFindings, HookError> {
+async fn examine_if_needed(
+    inner: &PostgresDatabase,
+    prefix: &str,
+    limit: usize,
+) -> Result<PreparedFindings, HookError> {
     let examining = || Box::pin(examine::all(inner, prefix, limit));
     let Some(tenant) = inner.tenant.get().filter(|tenant| tenant.server().has_many()) else {
         return examining().await;

@@ -1,4 +1,4 @@
-//! Finds *strays*: branches of our cluster that stay prepared in a database which the gateway does not serve.
+//! Finds *orphans*: branches of our cluster that stay prepared in a database which the gateway does not serve.
 //!
 //! A restarted gateway does not know which lines its file had before. It has no login there, so it can only tell operators.
 

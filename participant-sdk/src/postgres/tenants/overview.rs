@@ -47,7 +47,7 @@ type ServerRow = (i64, String, Vec<i64>, Vec<String>, Vec<i64>, Vec<i64>, Vec<i6
 
 /// A server from its start to its end.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Run {
+pub(crate) struct ServerRun {
     system: i64,
     started: String,
 }
@@ -55,7 +55,7 @@ pub(crate) struct Run {
 /// Where a session of a database has found itself.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Home {
-    pub(crate) run: Run,
+    pub(crate) run: ServerRun,
     pub(crate) database: i64,
     stamp: i64,
     /// `None` if it works although its password has expired, as with a certificate.
@@ -69,13 +69,13 @@ impl Home {
     pub(super) async fn read(session: &mut PgConnection) -> sqlx::Result<Self> {
         let (system, started, database, stamp, login, is_limited, max_connections) =
             sqlx::query_as(HOME).fetch_one(session).await?;
-        Ok(Self { run: Run { system, started }, database, stamp, login, is_limited, max_connections })
+        Ok(Self { run: ServerRun { system, started }, database, stamp, login, is_limited, max_connections })
     }
 }
 
 /// Databases and logins are known by their OIDs.
 pub(crate) struct Overview {
-    pub(crate) run: Run,
+    pub(crate) run: ServerRun,
     /// The databases with branches of any cluster.
     pub(crate) prepared: BTreeSet<i64>,
     pub(super) prepared_names: BTreeSet<String>,
@@ -97,7 +97,7 @@ impl Overview {
             read => read.ok(),
         };
         Ok(Self {
-            run: Run { system, started },
+            run: ServerRun { system, started },
             prepared: prepared.into_iter().collect(),
             prepared_names: names.into_iter().collect(),
             waiting,

@@ -17,9 +17,9 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::orphans;
-use super::overview::{Overview, Run};
+use super::overview::{Overview, ServerRun};
 use super::tenant::Tenant;
-use crate::postgres::sessions::connections::{Connections, Purpose};
+use crate::postgres::sessions::connections::{Connections, PostgresSetup};
 use crate::sql::connections::{Budget, Need, Pings};
 
 /// On a server with at most this many databases, each database keeps two sessions open. Together with the sessions of a
@@ -48,24 +48,24 @@ const OUTBOXES_MAX: usize = 16;
 /// the SDK's interface.
 #[derive(Clone, Default)]
 pub struct Servers {
-    all: Arc<Mutex<BTreeMap<Key, Weak<Server>>>>,
+    all: Arc<Mutex<BTreeMap<ServerKey, Weak<SharedServer>>>>,
     /// The names of the databases in which the latest overview found prepared branches. These databases are visited
     /// first.
     pub(super) prepared: watch::Sender<BTreeSet<String>>,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Key {
+pub(super) enum ServerKey {
     /// Groups databases that were never reached by their host and port. Such a group has no overview, because one
     /// address may lead to several servers.
     Address(String, u16),
-    Run(Run),
+    Run(ServerRun),
 }
 
-pub(crate) struct Server {
-    pub(super) key: Key,
-    pub(crate) phase_two: Arc<Budget<Purpose>>,
-    pub(super) monitoring: Arc<Budget<Purpose>>,
+pub(crate) struct SharedServer {
+    pub(super) key: ServerKey,
+    pub(crate) phase_two: Arc<Budget<PostgresSetup>>,
+    pub(super) monitoring: Arc<Budget<PostgresSetup>>,
     /// Limit how many visits run at once. Databases with prepared branches use `urgent_visits`, and databases whose
     /// last visit failed use `retries`, so that neither kind queues behind the ordinary visits.
     pub(super) visits: Arc<Semaphore>,
@@ -73,26 +73,26 @@ pub(crate) struct Server {
     pub(super) retries: Arc<Semaphore>,
     members: Mutex<Vec<Weak<Tenant>>>,
     /// The latest overview. The mutex is held while the next overview is read, so that concurrent callers share it.
-    newest: tokio::sync::Mutex<Option<Reading>>,
+    newest: tokio::sync::Mutex<Option<OverviewReading>>,
     /// The pings, separately for each host and port, because one route to the server may fail while another works.
     pings: Mutex<BTreeMap<(String, u16), Arc<Pings>>>,
     tidying: Arc<Semaphore>,
-    strays: watch::Sender<Vec<String>>,
+    orphans: watch::Sender<Vec<String>>,
 }
 
-struct Reading {
+struct OverviewReading {
     began: Instant,
     overview: Option<Arc<Overview>>,
 }
 
 impl Servers {
-    pub(super) fn get(&self, key: Key) -> Arc<Server> {
+    pub(super) fn get(&self, key: ServerKey) -> Arc<SharedServer> {
         let mut all = self.all.lock();
         if let Some(server) = all.get(&key).and_then(Weak::upgrade) {
             return server;
         }
 
-        let server = Arc::new(Server {
+        let server = Arc::new(SharedServer {
             key: key.clone(),
             phase_two: Budget::new(PHASE_TWO_MAX),
             monitoring: Budget::new(MONITORING_MAX),
@@ -103,7 +103,7 @@ impl Servers {
             newest: tokio::sync::Mutex::default(),
             pings: Mutex::default(),
             tidying: Arc::new(Semaphore::new(1)),
-            strays: watch::Sender::default(),
+            orphans: watch::Sender::default(),
         });
 
         all.retain(|_, server| server.strong_count() > 0);
@@ -111,7 +111,7 @@ impl Servers {
         server
     }
 
-    fn all(&self) -> Vec<Arc<Server>> {
+    fn all(&self) -> Vec<Arc<SharedServer>> {
         self.all.lock().values().filter_map(Weak::upgrade).collect()
     }
 
@@ -128,20 +128,20 @@ impl Servers {
         }
     }
 
-    /// Searches each server for *strays*: branches of this cluster that stay prepared in a database which the gateway
+    /// Searches each server for *orphans*: branches of this cluster that stay prepared in a database which the gateway
     /// does not serve.
-    pub fn find_strays(&self, cluster: &Cluster) -> BoxFuture<'static, ()> {
+    pub fn find_orphans(&self, cluster: &Cluster) -> BoxFuture<'static, ()> {
         let mut looks = Vec::new();
-        for server in self.all().into_iter().filter(|server| matches!(server.key, Key::Run(_))) {
+        for server in self.all().into_iter().filter(|server| matches!(server.key, ServerKey::Run(_))) {
             let prefix = PreparedName::prefix_of(cluster);
-            looks.push(async move { server.find_strays(&prefix).await });
+            looks.push(async move { server.find_orphans(&prefix).await });
         }
         Box::pin(async move { drop(join_all(looks).await) })
     }
 
-    /// The warnings from the last `find_strays`, about prepared branches in databases that this gateway does not serve.
-    pub fn strays(&self) -> Vec<String> {
-        self.all().iter().flat_map(|server| server.strays.borrow().clone()).collect()
+    /// The warnings from the last `find_orphans`, about prepared branches in databases that this gateway does not serve.
+    pub fn orphans(&self) -> Vec<String> {
+        self.all().iter().flat_map(|server| server.orphans.borrow().clone()).collect()
     }
 
     /// Tests the login of one database on each server with many databases, choosing the one that was visited longest
@@ -164,7 +164,7 @@ impl fmt::Debug for Servers {
     }
 }
 
-impl Server {
+impl SharedServer {
     pub(super) fn members(&self) -> MutexGuard<'_, Vec<Weak<Tenant>>> {
         self.members.lock()
     }
@@ -186,10 +186,10 @@ impl Server {
     /// Returns an overview whose query started after this call, or `None` if none could be read. If the server has
     /// restarted, the overview describes the restarted server.
     pub(crate) async fn overview(&self) -> Option<Arc<Overview>> {
-        let Key::Run(run) = &self.key else { return None };
+        let ServerKey::Run(run) = &self.key else { return None };
         let asked = Instant::now();
         let mut newest = self.newest.lock().await;
-        if let Some(Reading { began, overview }) = &*newest {
+        if let Some(OverviewReading { began, overview }) = &*newest {
             if *began > asked {
                 return overview.clone();
             }
@@ -198,11 +198,11 @@ impl Server {
 
         let began = Instant::now();
         let overview = Box::pin(self.read(run)).await.map(Arc::new);
-        *newest = Some(Reading { began, overview: overview.clone() });
+        *newest = Some(OverviewReading { began, overview: overview.clone() });
         overview
     }
 
-    async fn read(&self, run: &Run) -> Option<Overview> {
+    async fn read(&self, run: &ServerRun) -> Option<Overview> {
         let mut guides = self.tenants();
 
         // Prefer databases that work, that last gave a good overview, and that need no login, which might hang. A session
@@ -250,7 +250,7 @@ impl Server {
         }
     }
 
-    async fn find_strays(&self, prefix: &str) {
+    async fn find_orphans(&self, prefix: &str) {
         let tenants = self.tenants();
         let Some(open) = any_open(&tenants) else { return };
         let served =
@@ -258,19 +258,19 @@ impl Server {
         let finding = Box::pin(orphans::find(open, served, prefix));
         let Ok(Some(found)) = timeout(READ_TIME_MAX.get(), finding).await else { return };
 
-        let before = self.strays.send_replace(found.clone());
+        let before = self.orphans.send_replace(found.clone());
         for stray in found.iter().filter(|stray| !before.contains(stray)) {
             tracing::warn!("{stray}: {}", orphans::CURE);
         }
     }
 
-    /// Returns the warnings about strays that `tenant` should report to the coordinators. Only the server's first
+    /// Returns the warnings about orphans that `tenant` should report to the coordinators. Only the server's first
     /// working database reports them, so that they are not listed once per database.
-    pub(super) fn strays_told_by(&self, tenant: &Arc<Tenant>) -> Vec<String> {
-        let strays = self.strays.borrow().clone();
+    pub(super) fn orphans_told_by(&self, tenant: &Arc<Tenant>) -> Vec<String> {
+        let orphans = self.orphans.borrow().clone();
         let first = || self.tenants().into_iter().find(|it| it.home().is_some());
-        if strays.is_empty() || first().is_some_and(|first| Arc::ptr_eq(&first, tenant)) {
-            strays
+        if orphans.is_empty() || first().is_some_and(|first| Arc::ptr_eq(&first, tenant)) {
+            orphans
         } else {
             Vec::new()
         }
@@ -278,7 +278,7 @@ impl Server {
 
     async fn tidy(&self) {
         let tenants = self.tenants();
-        let is_reached = matches!(self.key, Key::Run(_));
+        let is_reached = matches!(self.key, ServerKey::Run(_));
         if !is_reached {
             return self.phase_two.trim(0, std::time::Duration::ZERO).await;
         }

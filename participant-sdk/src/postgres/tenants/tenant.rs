@@ -14,12 +14,12 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::overview::{Home, Overview};
-use super::servers::{Key, Server, Servers};
+use super::servers::{ServerKey, Servers, SharedServer};
 use crate::participant::resource::{HookError, Registration};
 use crate::postgres::sessions::connections::Connections;
 use crate::postgres::sessions::problems::may_read_outbox;
 use crate::sql::connections::Need;
-use crate::sql::early_votes::Early;
+use crate::sql::early_votes::EarlyVotes;
 use crate::sql::limits::prompt;
 
 pub(crate) struct Tenant {
@@ -28,15 +28,15 @@ pub(crate) struct Tenant {
     pub(super) monitoring: Connections,
     name_at_server: String,
     /// Its branches that have not voted.
-    early: Early,
+    early: EarlyVotes,
     /// When the last try of its login has ended. Locked during the next.
     tried: tokio::sync::Mutex<Option<Instant>>,
-    server: Mutex<Arc<Server>>,
-    state: Mutex<State>,
+    server: Mutex<Arc<SharedServer>>,
+    state: Mutex<TenantState>,
 }
 
 #[derive(Default)]
-pub(crate) struct State {
+pub(crate) struct TenantState {
     pub(crate) home: Option<Home>,
     /// The [place](pactum_guards::place) of the session that has found `home`.
     pub(crate) place: Arc<str>,
@@ -70,7 +70,7 @@ pub(super) struct Outbox {
     pub(super) is_next: bool,
 }
 
-impl State {
+impl TenantState {
     pub(super) fn is_outbox_stale(&mut self, overview: &Overview) -> bool {
         let outbox = &mut self.outbox;
         let inserted = self.home.as_ref().and_then(|home| overview.inserted.get(&home.database)).copied();
@@ -88,11 +88,11 @@ impl Tenant {
         options: &PgConnectOptions,
         phase_two: Connections,
         monitoring: Connections,
-        early: Early,
+        early: EarlyVotes,
     ) -> Arc<Self> {
         phase_two.purpose().name_after_gateway();
         monitoring.purpose().name_after_gateway();
-        let server = servers.get(Key::Address(options.get_host().to_owned(), options.get_port()));
+        let server = servers.get(ServerKey::Address(options.get_host().to_owned(), options.get_port()));
         let tenant = Arc::new(Self {
             servers: servers.clone(),
             phase_two,
@@ -122,15 +122,15 @@ impl Tenant {
         }
     }
 
-    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+    pub(crate) fn state(&self) -> MutexGuard<'_, TenantState> {
         self.state.lock()
     }
 
-    pub(crate) fn server(&self) -> Arc<Server> {
+    pub(crate) fn server(&self) -> Arc<SharedServer> {
         Arc::clone(&self.server.lock())
     }
 
-    fn move_to(self: &Arc<Self>, server: &Arc<Server>) {
+    fn move_to(self: &Arc<Self>, server: &Arc<SharedServer>) {
         let own = Arc::downgrade(self);
         let mut current = self.server.lock();
         current.members().retain(|member| !member.ptr_eq(&own));
@@ -269,7 +269,7 @@ impl Tenant {
         let read = read.await;
         let (home, outbox) = control.conclude(read, "asking which server has the database")?;
         drop(control);
-        let server = self.servers.get(Key::Run(home.run.clone()));
+        let server = self.servers.get(ServerKey::Run(home.run.clone()));
         if server.has_many()
             && let Ok(max_connections) = usize::try_from(home.max_connections)
         {

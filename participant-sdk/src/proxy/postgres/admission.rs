@@ -13,7 +13,7 @@ use crate::postgres::driver::{Row, Session};
 use crate::postgres::sessions::backend::{Backend, kept_backend};
 use crate::postgres::sessions::hex::{Hex, to_hex};
 use crate::postgres::sessions::sql::one_row;
-use crate::postgres::state::Inner;
+use crate::postgres::state::PostgresDatabase;
 use crate::proxy::{JoinError, Joining, SECOND_BRANCH};
 use crate::sql::errors::{BranchError, local_failure};
 use crate::sql::limits::limited;
@@ -141,7 +141,7 @@ async fn mark(
 }
 
 pub(super) async fn admit(
-    inner: &Inner,
+    inner: &PostgresDatabase,
     session: &mut dyn Session,
     branch: &BranchContext,
     traceparent: Option<&str>,

@@ -11,14 +11,14 @@ use tokio::sync::oneshot;
 use super::admission::{Admitted, time_max};
 use crate::participant::resource::{BranchContext, Prepared};
 use crate::postgres::branch::deciders::{Decider, Deciders};
-use crate::postgres::branch::probe::{self, Probe, Work, durable_end, lock_millis};
+use crate::postgres::branch::probe::{self, Probe, ProbeInput, durable_end, lock_millis};
 use crate::postgres::branch::then::Then;
 use crate::postgres::branch::{last, prepare, same_database};
 use crate::postgres::driver::{Message, Session};
 use crate::postgres::sessions::backend::Backend;
 use crate::postgres::sessions::sql::{Sql, abort_reason, ended_by_hand, is_lost, names, run};
 use crate::postgres::sessions::warnings::{heard, unwarned};
-use crate::postgres::state::Inner;
+use crate::postgres::state::PostgresDatabase;
 use crate::sql::limits::bounded;
 
 /// Its guard fails with [`ENDED`]. A division by zero could also be the error of a deferred trigger.
@@ -53,14 +53,14 @@ pub enum Position {
 }
 
 async fn check(
-    inner: &Inner,
+    inner: &PostgresDatabase,
     session: &mut dyn Session,
     branch: &BranchContext,
     admitted: &Admitted,
     may_be_last: bool,
     is_alone: bool,
 ) -> Result<Probe, AbortReason> {
-    let work = Work {
+    let work = ProbeInput {
         name: &branch.name,
         is_read_only: false,
         // A standby may have been promoted since the join.
@@ -80,7 +80,7 @@ async fn check(
 /// Checks a joined branch before it waits for the coordinator. If it fits, its deferred constraints run now, so that its client
 /// gets their errors, and they take their locks before those of the root.
 pub(super) async fn check_ahead(
-    inner: &Inner,
+    inner: &PostgresDatabase,
     session: &mut dyn Session,
     branch: &BranchContext,
     admitted: &Admitted,
@@ -94,7 +94,7 @@ pub(super) async fn check_ahead(
 }
 
 async fn run_deferred(
-    inner: &Inner,
+    inner: &PostgresDatabase,
     session: &mut dyn Session,
     branch: &BranchContext,
     probe: &Probe,
@@ -105,7 +105,7 @@ async fn run_deferred(
 
 /// `checked` is the result of [`check_ahead`], if that has run.
 pub(super) async fn vote(
-    inner: &Inner,
+    inner: &PostgresDatabase,
     session: &mut dyn Session,
     branch: &BranchContext,
     admitted: &Admitted,
@@ -162,7 +162,7 @@ pub(super) async fn vote(
 }
 
 async fn prepare_at_once(
-    inner: &Inner,
+    inner: &PostgresDatabase,
     session: &mut dyn Session,
     branch: &BranchContext,
     admitted: &Admitted,

@@ -11,11 +11,11 @@ use pactum_proto::v1::FailureKind;
 
 use super::split::splits_from_reader;
 use crate::context::access::Role;
-use crate::context::access::registry::InUse;
+use crate::context::access::registry::BranchInUse;
 use crate::context::lessons::Lesson;
 use crate::context::{Context, WithTransaction as _};
 use crate::participant::enlister::Enlister;
-use crate::sql::database::{Database, Finished, Local as _};
+use crate::sql::database::{Finished, Local as _, SqlDatabase};
 use crate::sql::errors::BranchError;
 use crate::sql::options::BeginOptions;
 use crate::sql::waiting::in_transaction::catch_up;
@@ -27,13 +27,13 @@ pub(super) fn first_role(options: BeginOptions) -> Role {
 }
 
 /// Registers a new branch with the coordinator, and begins its local transaction at the same time.
-pub(super) async fn begin_new<D: Database>(
+pub(super) async fn begin_new<D: SqlDatabase>(
     database: &Arc<D>,
     context: &Context,
     enlister: &Enlister,
     name: PreparedName,
     mut options: BeginOptions,
-) -> Result<(D::Local, InUse<Finished<D>>), BranchError> {
+) -> Result<(D::Local, BranchInUse<Finished<D>>), BranchError> {
     let (begun, id, branch) = (database.begun(), name.id, name.branch);
     if let Some(preferred) = database.preferred_options(context).filter(|_| !options.separate) {
         options = options.or(preferred);
@@ -114,7 +114,7 @@ pub(super) async fn begin_new<D: Database>(
 
 /// Begins a local transaction. If the program has used another database or a service, this also waits for the commits
 /// of other transactions that are under way in this database.
-async fn begin_caught_up<D: Database>(
+async fn begin_caught_up<D: SqlDatabase>(
     database: &Arc<D>,
     context: &Context,
     name: PreparedName,

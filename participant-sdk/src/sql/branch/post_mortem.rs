@@ -13,17 +13,17 @@ use tokio::time::timeout;
 use crate::context::access::registry::Registry;
 use crate::context::calls::PostMortem;
 use crate::participant::enlister::Enlister;
-use crate::sql::database::{Database, Finished, Local as _};
+use crate::sql::database::{Finished, Local as _, SqlDatabase};
 
 /// The work of one transaction in one database.
-pub(super) struct FailedWork<D: Database> {
+pub(super) struct FailedWork<D: SqlDatabase> {
     pub(super) resource: ResourceName,
     pub(super) registry: Arc<Registry<Finished<D>>>,
     pub(super) enlister: Enlister,
     pub(super) id: TransactionId,
 }
 
-impl<D: Database> PostMortem for FailedWork<D> {
+impl<D: SqlDatabase> PostMortem for FailedWork<D> {
     fn has_failed(&self) -> BoxFuture<'_, bool> {
         Box::pin(async move {
             let Some((place, mut work)) = self.registry.resume(self.id, |_| true) else {

@@ -2,16 +2,16 @@
 
 use pactum_core::id::TransactionId;
 
-use crate::context::access::registry::{InUse, Registry};
-use crate::sql::database::{Database, Finished, Local as _};
+use crate::context::access::registry::{BranchInUse, Registry};
+use crate::sql::database::{Finished, Local as _, SqlDatabase};
 
 /// Whether a write in the branch `place` would be split from reads that its transaction has made in another local transaction.
 ///
 /// That matters in two cases. A reader that is still in use would miss the write. And above READ COMMITTED, a database detects a
 /// conflict only between the reads and the writes of one local transaction.
-pub(super) fn splits_from_reader<D: Database>(
+pub(super) fn splits_from_reader<D: SqlDatabase>(
     begun: &Registry<Finished<D>>,
-    place: &InUse<Finished<D>>,
+    place: &BranchInUse<Finished<D>>,
     id: TransactionId,
 ) -> bool {
     let has_snapshot =

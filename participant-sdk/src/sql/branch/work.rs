@@ -9,19 +9,19 @@ use pactum_core::vote::{AbortKind, AbortReason};
 use super::split::splits_from_reader;
 use crate::context::Context;
 use crate::context::access::Role;
-use crate::context::access::registry::InUse;
+use crate::context::access::registry::BranchInUse;
 use crate::participant::enlister::Enlister;
-use crate::sql::database::{Database, Finished, Local as _, refuse};
+use crate::sql::database::{Finished, Local as _, SqlDatabase, refuse};
 use crate::sql::errors::BranchError;
 use crate::sql::options::BeginOptions;
 use crate::sql::turn::Purpose;
 use crate::sql::waiting::in_transaction::catch_up;
 
 /// A local transaction that the service is using.
-pub(super) struct Work<D: Database> {
+pub(super) struct ActiveWork<D: SqlDatabase> {
     pub(super) local: D::Local,
     /// The guard for the branch's entry in the registry.
-    pub(super) place: InUse<Finished<D>>,
+    pub(super) place: BranchInUse<Finished<D>>,
     /// The options with which this part was begun. `None` for the first part of the local transaction.
     pub(super) part: Option<BeginOptions>,
     /// Whether all earlier parts are [optional](Finished::is_optional): they have only read, so the transaction can
@@ -31,8 +31,8 @@ pub(super) struct Work<D: Database> {
     pub(super) handle: Option<BeginOptions>,
 }
 
-impl<D: Database> Work<D> {
-    pub(super) fn new(local: D::Local, place: InUse<Finished<D>>, part: Option<BeginOptions>) -> Self {
+impl<D: SqlDatabase> ActiveWork<D> {
+    pub(super) fn new(local: D::Local, place: BranchInUse<Finished<D>>, part: Option<BeginOptions>) -> Self {
         if !local.is_read_only() {
             place.may_lose_work();
         }

@@ -12,7 +12,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{timeout, timeout_at};
 
-use super::{Connections, Purpose, Session, Shared, close};
+use super::{Connections, ConnectionsState, OwnSession, SessionSetup, close};
 use crate::participant::resource::HookError;
 
 /// How much a database needs its last session.
@@ -25,7 +25,7 @@ pub(crate) enum Need {
     Irreplaceable,
 }
 
-pub(crate) struct Budget<P: Purpose> {
+pub(crate) struct Budget<P: SessionSetup> {
     max: usize,
     /// Idle connections are closed to stay within this number. It is below `max` at a small server.
     share: AtomicUsize,
@@ -33,14 +33,14 @@ pub(crate) struct Budget<P: Purpose> {
     seats: Arc<Semaphore>,
     /// For statements that can wait without limit, as for a standby. They leave a quarter of the seats to the others.
     long_turns: Arc<Semaphore>,
-    members: Mutex<Vec<Weak<Shared<P>>>>,
+    members: Mutex<Vec<Weak<ConnectionsState<P>>>>,
     /// Has a receiver for each database that has no session and is making one.
     first_logins: watch::Sender<()>,
     /// When the server has last refused a client for lack of room.
     was_full: Mutex<Option<Instant>>,
 }
 
-impl<P: Purpose> Budget<P> {
+impl<P: SessionSetup> Budget<P> {
     pub(crate) fn new(max: usize) -> Arc<Self> {
         Arc::new(Self {
             max,
@@ -53,7 +53,7 @@ impl<P: Purpose> Budget<P> {
         })
     }
 
-    fn members(&self) -> MutexGuard<'_, Vec<Weak<Shared<P>>>> {
+    fn members(&self) -> MutexGuard<'_, Vec<Weak<ConnectionsState<P>>>> {
         self.members.lock()
     }
 
@@ -95,7 +95,7 @@ impl<P: Purpose> Budget<P> {
     }
 
     /// Looks only at the sessions with this need.
-    fn take_oldest(&self, need: Need, kept: usize, idle_for: Duration) -> Option<Session<P>> {
+    fn take_oldest(&self, need: Need, kept: usize, idle_for: Duration) -> Option<OwnSession<P>> {
         let members = self.members();
         let mut idle = Vec::new();
         for member in members.iter().filter_map(Weak::upgrade) {
@@ -113,7 +113,7 @@ impl<P: Purpose> Budget<P> {
     }
 }
 
-impl<P: Purpose> Shared<P> {
+impl<P: SessionSetup> ConnectionsState<P> {
     fn need(&self) -> Need {
         self.need.get().map_or(Need::None, |need| need())
     }
@@ -123,7 +123,7 @@ impl<P: Purpose> Shared<P> {
     }
 }
 
-impl<P: Purpose> Connections<P> {
+impl<P: SessionSetup> Connections<P> {
     pub(super) fn budget(&self) -> Option<Arc<Budget<P>>> {
         self.shared.budget.lock().clone()
     }

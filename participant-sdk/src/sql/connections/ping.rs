@@ -3,7 +3,7 @@
 //!
 //! The ping first tries an idle connection of the pool, without running a statement. That connection may be dead or
 //! busy while the server is healthy, so its failure proves nothing. The server counts as down only if a
-//! [knock](Purpose::knock) fails too: a new connection that waits for the server's first answer and does not log in.
+//! [ping](SessionSetup::ping) fails too: a new connection that waits for the server's first answer and does not log in.
 //! Pings rarely log in, because logins are the first thing to become slow on a busy machine, and more of them would
 //! make that worse.
 
@@ -16,7 +16,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Connections, Purpose};
+use super::{Connections, SessionSetup};
 use crate::participant::resource::HookError;
 use crate::sql::limits::prompt;
 use crate::sql::pool::again_if_moved;
@@ -34,10 +34,10 @@ const OUT_OF_FILES: [i32; 2] = [23, 24];
 
 /// The state of the pings to one server address. All databases at that address may share it.
 #[derive(Debug, Default)]
-pub(crate) struct Pings(Mutex<State>);
+pub(crate) struct Pings(Mutex<PingState>);
 
 #[derive(Debug, Default)]
-struct State {
+struct PingState {
     /// The time until which the latest result is valid, and that result. A ping that began before this time returns the
     /// result without contacting the server.
     latest: Option<(Instant, Result<(), HookError>)>,
@@ -45,12 +45,12 @@ struct State {
     /// cancelling it would close the connection although the server may only be slow.
     kept: Option<AbortOnDropHandle<bool>>,
     /// How many more logins may be tried. When the pool has lost its connections, a login checks that the server is not
-    /// restarting, which a knock cannot tell.
+    /// restarting, which a ping cannot tell.
     logins_left: u8,
 }
 
 impl Pings {
-    pub(crate) async fn ping<P: Purpose>(
+    pub(crate) async fn ping<P: SessionSetup>(
         &self,
         connections: impl FnOnce() -> Connections<P>,
     ) -> Result<(), HookError> {
@@ -73,28 +73,28 @@ impl Pings {
     }
 }
 
-impl State {
-    async fn ask<P: Purpose>(&mut self, connections: &Connections<P>) -> io::Result<()> {
+impl PingState {
+    async fn ask<P: SessionSetup>(&mut self, connections: &Connections<P>) -> io::Result<()> {
         if self.kept.as_ref().is_none_or(AbortOnDropHandle::is_finished) {
             let ping = || AbortOnDropHandle::new(tokio::spawn(ping_kept(connections.clone())));
             self.kept = connections.has_any().then(ping);
         }
 
-        // Normally the idle connection gets some time to answer before we also knock. After a failed ping we knock at
+        // Normally the idle connection gets some time to answer before we also ping. After a failed ping we ping at
         // once, because requests are waiting to learn whether the server is back.
         let has_failed = matches!(self.latest, Some((_, Err(_))));
         if !has_failed && timeout(PING_USUAL.get(), self.kept_answers()).await == Ok(true) {
             return Ok(());
         }
 
-        let knock = || Box::pin(async { P::knock(&connections.options()).await });
+        let ping = || Box::pin(async { P::ping(&connections.options()).await });
         tokio::select! {
             biased;
             true = self.kept_answers() => return Ok(()),
-            answer = again_if_moved(&connections.shared.pool, knock) => answer?,
+            answer = again_if_moved(&connections.shared.pool, ping) => answer?,
         }
 
-        // A server that is starting answers a knock, but refuses a login at once, before it asks for a password.
+        // A server that is starting answers a ping, but refuses a login at once, before it asks for a password.
         if self.logins_left > 0 && (has_failed || self.kept.is_none()) {
             self.logins_left -= 1;
             if let Ok(answer) = timeout(PING_USUAL.get(), Box::pin(log_in(&*connections.options()))).await {
@@ -115,7 +115,7 @@ impl State {
 
 /// Pings an idle connection of the pool, and returns whether it answered. The connection keeps its idle time, so pings
 /// neither grow the pool nor keep a surplus connection from being closed.
-async fn ping_kept<P: Purpose>(connections: Connections<P>) -> bool {
+async fn ping_kept<P: SessionSetup>(connections: Connections<P>) -> bool {
     let shared = &connections.shared;
     let Ok(mut idle) = timeout(READ_TIME_MAX.get(), connections.returned()).await else { return false };
 
@@ -148,7 +148,7 @@ pub(super) async fn log_in<O: ConnectOptions<Connection: Sized>>(options: &O) ->
     }
 }
 
-impl<P: Purpose> Connections<P> {
+impl<P: SessionSetup> Connections<P> {
     /// The connection options that the next login will use.
     pub(crate) fn options(&self) -> Arc<super::Options<P>> {
         self.shared.pool.connect_options()

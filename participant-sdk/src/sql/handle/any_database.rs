@@ -9,21 +9,21 @@ use pactum_core::vote::AbortReason;
 use crate::context::Context;
 use crate::sql::backlog::Listing;
 use crate::sql::branch::Branch;
-use crate::sql::database::{Database, Local as _};
+use crate::sql::database::{Local as _, SqlDatabase};
 use crate::sql::errors::BranchError;
 use crate::sql::options::BeginOptions;
-use crate::sql::turn::{Purpose, Turn};
+use crate::sql::turn::{BranchPermit, Purpose};
 
 /// A database that lends its branches to statements.
-pub(crate) trait Lender<DB: sqlx::Database>: Listing {
-    /// See [`Database::size_of`].
+pub(crate) trait AnyDatabase<DB: sqlx::Database>: Listing {
+    /// See [`SqlDatabase::size_of`].
     #[cfg(feature = "executor")]
     fn size_of(&self, row: &DB::Row) -> usize;
 
     #[cfg(feature = "executor")]
     fn kept_rows(&self) -> &crate::sql::kept_rows::KeptRows;
 
-    /// See [`Database::is_doomed_by`].
+    /// See [`SqlDatabase::is_doomed_by`].
     fn is_doomed_by(&self, error: &sqlx::Error) -> bool;
 
     fn lend(
@@ -31,7 +31,7 @@ pub(crate) trait Lender<DB: sqlx::Database>: Listing {
         purpose: Purpose,
         context: Context,
         options: BeginOptions,
-    ) -> BoxFuture<'static, Result<Box<dyn Lent<DB>>, BranchError>>;
+    ) -> BoxFuture<'static, Result<Box<dyn AnyBranch<DB>>, BranchError>>;
 
     /// Takes the turn, but not the branch.
     fn reserve<'a>(&'a self, context: &'a Context) -> BoxFuture<'a, Result<Box<dyn Reserved>, AbortReason>>;
@@ -44,7 +44,7 @@ pub(crate) trait Reserved: Send + Sync {
 }
 
 /// A branch that one statement is using.
-pub(crate) trait Lent<DB: sqlx::Database>: Any + Send {
+pub(crate) trait AnyBranch<DB: sqlx::Database>: Any + Send {
     /// The connection, for a statement that follows at once.
     fn connection(&mut self) -> &mut DB::Connection;
 
@@ -53,7 +53,7 @@ pub(crate) trait Lent<DB: sqlx::Database>: Any + Send {
 
     fn borrow(&self) -> &DB::Connection;
 
-    /// See [`Database::refusal`].
+    /// See [`SqlDatabase::refusal`].
     #[cfg(feature = "executor")]
     fn refusal<'a>(
         &'a mut self,
@@ -68,7 +68,7 @@ pub(crate) trait Lent<DB: sqlx::Database>: Any + Send {
     fn hand_back(self: Box<Self>);
 }
 
-impl<D: Database> Lender<D::Sqlx> for D {
+impl<D: SqlDatabase> AnyDatabase<D::Sqlx> for D {
     #[cfg(feature = "executor")]
     fn size_of(&self, row: &<D::Sqlx as sqlx::Database>::Row) -> usize {
         D::size_of(row)
@@ -88,7 +88,7 @@ impl<D: Database> Lender<D::Sqlx> for D {
         purpose: Purpose,
         context: Context,
         options: BeginOptions,
-    ) -> BoxFuture<'static, Result<Box<dyn Lent<D::Sqlx>>, BranchError>> {
+    ) -> BoxFuture<'static, Result<Box<dyn AnyBranch<D::Sqlx>>, BranchError>> {
         Box::pin(
             async move { Ok(Box::new(Branch::begin_for(purpose, &self, &context, options).await?) as _) },
         )
@@ -96,18 +96,19 @@ impl<D: Database> Lender<D::Sqlx> for D {
 
     fn reserve<'a>(&'a self, context: &'a Context) -> BoxFuture<'a, Result<Box<dyn Reserved>, AbortReason>> {
         Box::pin(async {
-            Ok(Box::new(Turn::wait(self, context, Purpose::Statement, BeginOptions::new()).await?) as _)
+            Ok(Box::new(BranchPermit::wait(self, context, Purpose::Statement, BeginOptions::new()).await?)
+                as _)
         })
     }
 }
 
-impl<D: Database> Reserved for Turn<D> {
+impl<D: SqlDatabase> Reserved for BranchPermit<D> {
     fn depth(&self) -> usize {
         self.request.as_ref().expect("only a separate branch has no turn").depth()
     }
 }
 
-impl<D: Database> Lent<D::Sqlx> for Branch<D> {
+impl<D: SqlDatabase> AnyBranch<D::Sqlx> for Branch<D> {
     fn connection(&mut self) -> &mut <D::Sqlx as sqlx::Database>::Connection {
         D::of_sqlx(self.local_for_statements().connection_for_seen())
     }
@@ -127,7 +128,7 @@ impl<D: Database> Lent<D::Sqlx> for Branch<D> {
         reading: &'a pactum_guards::lexer::Reading,
     ) -> BoxFuture<'a, Result<Option<&'static str>, sqlx::Error>> {
         self.local().note_statement(text);
-        D::refusal(Lent::connection(self), text, reading)
+        D::refusal(AnyBranch::connection(self), text, reading)
     }
 
     fn end_part(&mut self) -> BoxFuture<'_, Result<(), AbortReason>> {

@@ -6,13 +6,13 @@ use std::ops::{Deref, DerefMut};
 use futures::future::BoxFuture;
 use sqlx::{Acquire, Connection as _, Database, Error, Transaction};
 
-use super::any_database::Lent;
+use super::any_database::AnyBranch;
 use super::{CancelGuard, Handle};
 use crate::sql::turn::Purpose;
 
 /// The connection of a transaction in one database, from [`Handle::acquire`]. Other work of the transaction in that database
 /// waits until this is dropped.
-pub struct HandleConnection<DB: Database>(Box<dyn Lent<DB>>);
+pub struct HandleConnection<DB: Database>(Box<dyn AnyBranch<DB>>);
 
 impl<DB: Database> Handle<DB> {
     /// Takes the transaction's connection, as `acquire` of a pool takes one. Use it for `COPY`, and for helpers that take

@@ -7,7 +7,7 @@ use sqlx::error::BoxDynError;
 use sqlx::{Database, Describe, Error, Execute, Executor, SqlStr};
 
 use super::Handle;
-use super::any_database::Lent;
+use super::any_database::AnyBranch;
 use super::stream::Step;
 use crate::context::Context;
 use crate::sql::turn::Purpose;
@@ -40,7 +40,7 @@ impl<DB: Database> Owned<DB> {
 
     /// Refuses a query that would end the local transaction. The transaction then aborts, since the program may ignore the
     /// error, and believe that its work is undone.
-    pub(super) async fn admit(self, lent: &mut dyn Lent<DB>, context: &Context) -> Result<Self, Error> {
+    pub(super) async fn admit(self, lent: &mut dyn AnyBranch<DB>, context: &Context) -> Result<Self, Error> {
         let Some(statement) = lent.refusal(self.sql.as_str(), &self.reading).await? else { return Ok(self) };
         let problem = format!(
             "{statement} is refused: do not commit here or roll back, inside a global transaction; use a savepoint"

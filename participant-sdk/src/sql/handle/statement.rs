@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
 use sqlx::{Database, Error};
 
-use super::any_database::Lent;
+use super::any_database::AnyBranch;
 use super::{CancelGuard, Handle};
 use crate::context::access::owners::{Job, Owner};
 use crate::context::tasks::note_use_on_thread;
@@ -78,7 +78,7 @@ impl<DB: Database> Handle<DB> {
     pub(super) async fn run<T, C>(self, purpose: Purpose, call: C) -> Result<T, Error>
     where
         T: Send + 'static,
-        C: for<'a> FnOnce(&'a mut dyn Lent<DB>) -> BoxFuture<'a, Result<T, Error>> + Send + 'static,
+        C: for<'a> FnOnce(&'a mut dyn AnyBranch<DB>) -> BoxFuture<'a, Result<T, Error>> + Send + 'static,
     {
         self.refuse_misuse()?;
         let context = self.context.clone();
@@ -96,14 +96,18 @@ impl<DB: Database> Handle<DB> {
         result
     }
 
-    pub(super) async fn lend_to(&self, job: Weak<Job>, purpose: Purpose) -> Result<Box<dyn Lent<DB>>, Error> {
+    pub(super) async fn lend_to(
+        &self,
+        job: Weak<Job>,
+        purpose: Purpose,
+    ) -> Result<Box<dyn AnyBranch<DB>>, Error> {
         Owner::Job(job).of(self.lend(purpose)).await
     }
 
     /// Hands the branch back, before the program sees the statement's result.
     pub(super) async fn finish<T>(
         &self,
-        lent: Box<dyn Lent<DB>>,
+        lent: Box<dyn AnyBranch<DB>>,
         result: Result<T, Error>,
     ) -> Result<T, Error> {
         let is_doomed = result.as_ref().err().map(|error| self.database.is_doomed_by(error));

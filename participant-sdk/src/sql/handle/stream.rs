@@ -14,7 +14,7 @@ use sqlx::{Database, Either, Error, Executor};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
-use super::any_database::Lent;
+use super::any_database::AnyBranch;
 use super::executor::Owned;
 use super::statement::{Outputs, Values};
 use super::{CancelGuard, Handle};
@@ -61,7 +61,7 @@ where
 
     async fn read(
         &self,
-        lent: &mut dyn Lent<DB>,
+        lent: &mut dyn AnyBranch<DB>,
         query: Owned<DB>,
         job: &Weak<Job>,
         values: &Values<Output<DB>>,

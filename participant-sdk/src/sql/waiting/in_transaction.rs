@@ -7,11 +7,11 @@ use futures::future::BoxFuture;
 use pactum_core::vote::{AbortCause, AbortKind, AbortReason};
 use tokio::time::timeout_at;
 
-use super::{CatchUpError, Wait};
+use super::{CatchUpError, CatchUpWait};
 use crate::context::Context;
 use crate::context::borrows::HeldDatabase;
 use crate::context::visibility::Used;
-use crate::sql::database::Database;
+use crate::sql::database::SqlDatabase;
 use crate::sql::errors::BranchError;
 
 /// Catches up in this database, if the transaction has used another database or a service since it last did. Returns
@@ -20,7 +20,10 @@ use crate::sql::errors::BranchError;
 /// # Errors
 /// The planned work in this database must not begin. The transaction has not read any old rows, so it may continue
 /// without that work.
-pub(crate) async fn catch_up<D: Database>(database: &Arc<D>, context: &Context) -> Result<bool, BranchError> {
+pub(crate) async fn catch_up<D: SqlDatabase>(
+    database: &Arc<D>,
+    context: &Context,
+) -> Result<bool, BranchError> {
     let clock = context.visibility_clock();
     let Some(used) = context.unseen(database.name()) else { return Ok(false) };
 
@@ -33,7 +36,7 @@ pub(crate) async fn catch_up<D: Database>(database: &Arc<D>, context: &Context) 
     Ok(true)
 }
 
-impl<D: Database> HeldDatabase for D {
+impl<D: SqlDatabase> HeldDatabase for D {
     fn catch_up_or_abort(self: Arc<Self>, context: Context) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             if let Err(error) = catch_up(&self, &context).await {
@@ -44,7 +47,7 @@ impl<D: Database> HeldDatabase for D {
 }
 
 /// Catches up with the transactions that the program may have seen in `used`.
-pub(crate) fn wait<D: Database>(
+pub(crate) fn wait<D: SqlDatabase>(
     database: Arc<D>,
     context: &Context,
     used: Used,
@@ -52,7 +55,7 @@ pub(crate) fn wait<D: Database>(
     let deadline = context.deadline().into();
     Box::pin(async move {
         let enlister = database.enlister().ok_or(BranchError::NotStarted)?;
-        let wait = Wait { coordinators: &enlister, database: &*database, used: Some(used) };
+        let wait = CatchUpWait { coordinators: &enlister, database: &*database, used: Some(used) };
         match timeout_at(deadline, wait.run()).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(CatchUpError::Database { problem, .. })) => Err(BranchError::no_connection(&problem)),

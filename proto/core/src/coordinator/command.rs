@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::event::{Operation, RequestId};
 use crate::id::{Branch, Gid, Incarnation, TransactionId};
 use crate::outcome::{BranchOutcome, DecisionRecord, Details, HeuristicOutcome};
-use crate::verdict::{Execution, Fate, Known, Verdict};
+use crate::verdict::{Execution, ExecutionOutcome, Known, Verdict};
 use crate::vote::{AbortReason, Evidence};
 
 /// An order to the shell.
@@ -208,11 +208,16 @@ pub enum InquiryAnswer {
 impl InquiryAnswer {
     /// The answer to a participant that found a branch prepared.
     ///
-    /// `decided` is the evidence that the commit names for the branch. `fate` is what became of that execution.
+    /// `decided` is the evidence that the commit names for the branch. `execution_outcome` is what became of that execution.
     /// Another one is rolled back only if it has committed, and may otherwise be the only copy of the work (law 1, H3).
-    pub(super) fn new(mut known: Known, decided: Option<&Evidence>, fate: Fate, owner: Incarnation) -> Self {
+    pub(super) fn new(
+        mut known: Known,
+        decided: Option<&Evidence>,
+        execution_outcome: ExecutionOutcome,
+        owner: Incarnation,
+    ) -> Self {
         if let Known::Commit(Execution::Other(of_decided)) = &mut known {
-            *of_decided = Some(fate);
+            *of_decided = Some(execution_outcome);
         }
         match (known.verdict(), decided) {
             (Verdict::Commit, Some(decided)) => Self::Commit(decided.clone()),

@@ -21,7 +21,7 @@ use crate::outcome::{
 };
 use crate::proof::{History, Proof};
 use crate::time::Timestamp;
-use crate::verdict::{Fate, Known, Owner};
+use crate::verdict::{ExecutionOutcome, Known, Owner};
 use crate::vote::{AbortKind, AbortReason, Evidence, Vote};
 
 /// How long a branch that has inquired before its turn is remembered. Longer than 64 branches can wait for each other.
@@ -419,14 +419,24 @@ impl Coordinator {
 
     /// What became of the executions that a commit names. The log may not have a heuristic outcome yet, and the
     /// memory does not tell which branch had it. So one such outcome puts all branches in doubt (H3).
-    fn fate_of_decided(&self, id: TransactionId, heuristics: &[(BranchId, HeuristicOutcome)]) -> Fate {
-        let Some(ended) = self.memory.get(id.gid).filter(|it| it.id == id) else { return Fate::InProgress };
+    fn outcome_of_decided(
+        &self,
+        id: TransactionId,
+        heuristics: &[(BranchId, HeuristicOutcome)],
+    ) -> ExecutionOutcome {
+        let Some(ended) = self.memory.get(id.gid).filter(|it| it.id == id) else {
+            return ExecutionOutcome::InProgress;
+        };
         #[cfg(pactum_mutants)]
         if self.config.plays(Mutant::EndedTakenForCommitted) {
-            return Fate::Committed;
+            return ExecutionOutcome::Committed;
         }
         let is_clean = matches!(ended.outcome(), TransactionOutcome::Committed { heuristic: None, .. });
-        if is_clean && heuristics.is_empty() { Fate::Committed } else { Fate::Unprovable }
+        if is_clean && heuristics.is_empty() {
+            ExecutionOutcome::Committed
+        } else {
+            ExecutionOutcome::Unprovable
+        }
     }
 
     /// The log answered a look-up.
@@ -472,16 +482,17 @@ impl Coordinator {
                     LookUpResult::NoRecord | LookUpResult::Forgotten => Known::Forgotten,
                     LookUpResult::Unknown => Known::NoAnswer,
                 };
-                let fate = self.fate_of_decided(id, heuristics);
-                let answer = InquiryAnswer::new(known, decided_by(&result, branch), fate, id.incarnation);
+                let execution_outcome = self.outcome_of_decided(id, heuristics);
+                let answer =
+                    InquiryAnswer::new(known, decided_by(&result, branch), execution_outcome, id.incarnation);
                 self.reply(request, Answer::Inquiry(answer));
             }
             Question::Vote { branch, evidence } => {
                 if let LookUpResult::Stands(record) = &result {
                     let known = Known::from_record(record, id, branch.id, Some(&evidence));
                     let decided = decided_by(&result, branch.id);
-                    let fate = self.fate_of_decided(id, heuristics);
-                    let order = match InquiryAnswer::new(known, decided, fate, id.incarnation) {
+                    let execution_outcome = self.outcome_of_decided(id, heuristics);
+                    let order = match InquiryAnswer::new(known, decided, execution_outcome, id.incarnation) {
                         InquiryAnswer::Commit(evidence) => {
                             Command::SendCommit { id, branch, evidence, attempt: 1 }
                         }

@@ -16,7 +16,7 @@ fn by_hand(end: Decision, outcome: Option<HeuristicOutcome>) -> Act {
 /// rollback does.
 #[test]
 fn each_situation_has_one_verdict_and_the_acts_that_fit_it() {
-    let other = |fate| Known::Commit(Execution::Other(Some(fate)));
+    let other = |execution_outcome| Known::Commit(Execution::Other(Some(execution_outcome)));
     let refused = Act::Refused;
     let table = [
         (
@@ -30,24 +30,24 @@ fn each_situation_has_one_verdict_and_the_acts_that_fit_it() {
             [Act::AsDecided(Abort), refused(Refusal::NotDecided), Act::AsDecided(Abort)],
         ),
         (
-            other(Fate::Committed),
+            other(ExecutionOutcome::Committed),
             Verdict::Abort,
             [Act::AsDecided(Abort), refused(Refusal::NotDecided), Act::AsDecided(Abort)],
         ),
         (
-            other(Fate::Aborted),
+            other(ExecutionOutcome::Aborted),
             Verdict::Quarantined,
             [
-                refused(Refusal::OtherExecution(Some(Fate::Aborted))),
+                refused(Refusal::OtherExecution(Some(ExecutionOutcome::Aborted))),
                 by_hand(Commit, Some(H::Hazard)),
                 by_hand(Abort, Some(H::Aborted)),
             ],
         ),
         (
-            other(Fate::Unprovable),
+            other(ExecutionOutcome::Unprovable),
             Verdict::Quarantined,
             [
-                refused(Refusal::OtherExecution(Some(Fate::Unprovable))),
+                refused(Refusal::OtherExecution(Some(ExecutionOutcome::Unprovable))),
                 by_hand(Commit, Some(H::Hazard)),
                 by_hand(Abort, Some(H::Hazard)),
             ],

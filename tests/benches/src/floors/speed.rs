@@ -1,6 +1,6 @@
 //! Required values for commits.
 
-use pactum_bench::benches::commit::{Kind, REFERENCE, SINGLE_ROW, measure_sizes};
+use pactum_bench::benches::commit::{Case, REFERENCE, SINGLE_ROW, measure_sizes};
 use pactum_bench::options::{Common, LogKind};
 use pactum_bench::report::sample::{Sample, Spread, ratios};
 use pactum_terminal::{Failure, Output};
@@ -22,7 +22,7 @@ pub(super) async fn commit(options: &Floors, output: &Output) -> Result<Judged, 
     let mut sizes = vec![(REFERENCE.0, 1)];
     sizes.extend(PARTICIPANTS.map(|participants| (participants, REFERENCE.1)));
     let taken = measure_sizes(LogKind::Postgres, &common(options), &sizes, output).await?;
-    let submit = |participants, in_flight| taken.of(Kind::Submit { participants, in_flight });
+    let submit = |participants, in_flight| taken.of(Case::Submit { participants, in_flight });
     let (single, reference) = (submit(REFERENCE.0, 1), submit(REFERENCE.0, REFERENCE.1));
 
     let latency = ratios(single, taken.of(SINGLE_ROW), |sample| sample.measured.p50_ms);
@@ -42,7 +42,7 @@ pub(super) async fn commit(options: &Floors, output: &Output) -> Result<Judged, 
     let to_ceiling = ratios(reference, taken.ceiling(), Sample::rate);
     floors.push(Floor::new(name, to_ceiling, Bound::NONE).goal(Bound::AtLeast(0.8)));
     let name = "commit: unary Submit, 256 in flight, against a call of nothing";
-    let unary = ratios(taken.of(Kind::Unary), taken.of(Kind::Nothing), Sample::rate);
+    let unary = ratios(taken.of(Case::Unary), taken.of(Case::Nothing), Sample::rate);
     floors.push(Floor::new(name, unary, Bound::NONE).goal(Bound::AtLeast(0.5)));
     let report = taken.end().await?;
     sound(&report)?;

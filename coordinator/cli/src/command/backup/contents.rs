@@ -35,7 +35,7 @@ const DISABLED: &str = " DISABLE TRIGGER ";
 
 #[derive(Default)]
 pub(super) struct Contents {
-    entries: BTreeMap<Key, Entry>,
+    entries: BTreeMap<Key, ArchiveEntry>,
     encoding: Option<String>,
 }
 
@@ -47,7 +47,7 @@ struct Key {
 }
 
 #[derive(Default)]
-struct Entry {
+struct ArchiveEntry {
     owner: String,
     /// The rows of a table, or the number of large objects.
     count: u64,
@@ -127,7 +127,7 @@ impl Contents {
 
     async fn read(mut script: impl AsyncBufRead + Unpin, likeness: Likeness) -> std::io::Result<Self> {
         let mut contents = Self::default();
-        let mut preamble = Entry::default();
+        let mut preamble = ArchiveEntry::default();
         let mut entry = &mut preamble;
         let mut kind = String::new();
         let mut name = String::new();

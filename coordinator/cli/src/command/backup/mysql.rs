@@ -46,7 +46,7 @@ const RIGHTS: [&str; 5] = ["SELECT", "SHOW VIEW", "TRIGGER", "EVENT", "EXECUTE"]
 /// The two servers have different programs, and neither loads every dump of the other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Kind {
+pub(super) enum ServerKind {
     Mariadb,
     Mysql,
 }
@@ -54,7 +54,7 @@ pub(super) enum Kind {
 /// What the manifest says of such a database.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Original {
-    pub(super) kind: Kind,
+    pub(super) kind: ServerKind,
     database: String,
     /// That of its marker tables, if it has those.
     identity: Option<String>,
@@ -62,7 +62,7 @@ pub(super) struct Original {
 
 pub(super) struct Mysql {
     pub(super) name: ResourceName,
-    pub(super) kind: Kind,
+    pub(super) kind: ServerKind,
     options: MySqlConnectOptions,
     pool: MySqlPool,
     resource: MysqlResource,
@@ -82,7 +82,7 @@ impl Mysql {
         });
         let version = version.await.and_then(|row| row.try_get_unchecked::<String, _>(0));
         let version = version.cannot_connect(format!("cannot connect to {name}"))?;
-        let kind = if version.contains("MariaDB") { Kind::Mariadb } else { Kind::Mysql };
+        let kind = if version.contains("MariaDB") { ServerKind::Mariadb } else { ServerKind::Mysql };
 
         let database =
             Self { name: pactum::Resource::name(&resource).clone(), kind, options, pool, resource };

@@ -4,7 +4,7 @@ use clap::Args;
 
 use super::database::{A_TABLE, Database};
 use super::system::HELP;
-use super::target::{Given, Target};
+use super::target::{RestoreOptions, Target};
 use super::{mark, published};
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -16,7 +16,7 @@ pub(super) const A_LOG: &str = "SELECT 'the schema ' || to_regnamespace('pactum'
 #[command(after_help = HELP)]
 pub(crate) struct Prepare {
     #[command(flatten)]
-    given: Given,
+    given: RestoreOptions,
     /// Restore into databases that publish new tables by logical replication; their subscribers have the tables
     #[arg(long)]
     subscribers_ready: bool,

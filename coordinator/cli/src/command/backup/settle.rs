@@ -14,7 +14,7 @@ use super::prepare::A_LOG;
 use super::program::printable;
 use super::rows::Likeness;
 use super::system::HELP;
-use super::target::{BEGIN_AGAIN, Given, Purpose, Target};
+use super::target::{BEGIN_AGAIN, Purpose, RestoreOptions, Target};
 use super::{folder, mark, rights, settings};
 use crate::exit::Exit;
 use crate::failure::{Context as _, Failure};
@@ -60,7 +60,7 @@ const NAMED_MAX: usize = 40;
 #[command(after_help = HELP)]
 pub(crate) struct Settle {
     #[command(flatten)]
-    given: Given,
+    given: RestoreOptions,
     /// Owners and grants may differ from those in the backup
     #[arg(long)]
     no_owner: bool,

@@ -16,8 +16,8 @@ use pactum_core::id::{BranchId, PreparedName};
 use pactum_guards::restore::DEMO_PREFIX;
 
 use super::database::{A_TABLE, Database};
+use super::location::{self, XIDS_MAX};
 use super::mysql::Mysql;
-use super::whereabouts::{self, XIDS_MAX};
 use crate::command::log::{Opened, Which};
 use crate::config::gateway::{named, read_databases};
 use crate::exit::Exit;
@@ -200,11 +200,11 @@ impl System {
             if let Some((Some(system), xids)) = changed.get(&database.name)
                 && system == database.system()
             {
-                let unseen = whereabouts::unseen(database, xids).await;
+                let unseen = location::unseen(database, xids).await;
                 doubtful.push((database, unseen));
             }
         }
-        whereabouts::check(doubtful).await?;
+        location::check(doubtful).await?;
         Ok(log)
     }
 

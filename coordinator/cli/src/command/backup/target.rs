@@ -19,7 +19,7 @@ pub(super) const BEGIN_AGAIN: &str =
     "the databases may be restored in part: drop and create them, and restore them again";
 
 #[derive(Debug, Args)]
-pub(super) struct Given {
+pub(super) struct RestoreOptions {
     /// The folder that `pactum backup dump` has written
     #[arg(long, value_name = "DIR")]
     from: PathBuf,
@@ -45,7 +45,7 @@ pub(super) struct Target {
     pub(super) system: System,
 }
 
-impl Given {
+impl RestoreOptions {
     /// Refuses what does not fit the backup. Changes nothing.
     pub(super) async fn open(self, output: &Output) -> Result<Target, Failure> {
         let from = typed::meant(&self.from);

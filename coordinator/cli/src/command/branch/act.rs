@@ -6,13 +6,13 @@ use std::sync::Arc;
 use pactum_coordinator::config::LogUrl;
 use pactum_coordinator::decision_log::{AuditKind, DecisionLog};
 use pactum_core::outcome::Decision;
-use pactum_core::verdict::{Fate, Wish};
+use pactum_core::verdict::{ExecutionOutcome, Wish};
 use pactum_proto::error::ErrorCode;
 use serde::Serialize;
 
 use super::Site;
-use super::database::{Ended, Trouble, fate_of, unknown};
-use super::log::{Log, LogAnswer};
+use super::database::{Ended, Trouble, outcome_of_execution, unknown};
+use super::log::{LogAnswer, LogReader};
 use super::plan::{self, Known, Plan, Refusal};
 use super::record::{self, Actor, Begun};
 use super::scan::Prepared;
@@ -74,8 +74,8 @@ impl Site {
             return Err(refusal.failure(branch));
         }
         let log = match &self.log {
-            Log::Open { url, log } => Some((url.clone(), Arc::clone(log))),
-            Log::NotNamed | Log::Closed { .. } => None,
+            LogReader::Open { url, log } => Some((url.clone(), Arc::clone(log))),
+            LogReader::NotNamed | LogReader::Closed { .. } => None,
         };
         match (log, &plan) {
             (Some((url, log)), _) => self.act_with_log(&url, &log, actor, wish, branch, known, plan).await,
@@ -231,14 +231,16 @@ impl Site {
         let mut notes = Vec::new();
         match ended {
             Ok(Ended::Done) => {}
-            Ok(Ended::Gone(fate)) if fate == fate_of(end) => {
+            Ok(Ended::Gone(execution_outcome)) if execution_outcome == outcome_of_execution(end) => {
                 notes.push("another session had already ended it the same way".to_owned());
             }
-            Ok(Ended::Gone(fate)) => {
-                let how = match fate {
-                    Fate::Committed => "it was committed",
-                    Fate::Aborted => "it was rolled back",
-                    Fate::InProgress | Fate::Unprovable => "the database can no longer tell how",
+            Ok(Ended::Gone(execution_outcome)) => {
+                let how = match execution_outcome {
+                    ExecutionOutcome::Committed => "it was committed",
+                    ExecutionOutcome::Aborted => "it was rolled back",
+                    ExecutionOutcome::InProgress | ExecutionOutcome::Unprovable => {
+                        "the database can no longer tell how"
+                    }
                 };
                 return Err(Failure::new(
                     Exit::Refused,

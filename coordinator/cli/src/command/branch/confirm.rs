@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use pactum_coordinator::decision_log::{AuditKind, AuditPage, ListPage, StoredState};
 use pactum_core::id::PreparedName;
-use pactum_core::verdict::Fate;
+use pactum_core::verdict::ExecutionOutcome;
 use pactum_proto::audit::finished_by_hand;
 use pactum_timers::coordinator::FINISHED_WITHIN;
 
 use super::Site;
 use super::act::state;
-use super::log::Log;
+use super::log::LogReader;
 use super::record::{self, Actor};
 use super::select::Meant;
 use crate::failure::{Context as _, Failure};
@@ -35,7 +35,7 @@ impl Site {
     }
 
     async fn confirm(&mut self, actor: &Actor, meant: &[Meant], output: &Output) -> Result<(), Failure> {
-        let Log::Open { url, log } = &self.log else { return Ok(()) };
+        let LogReader::Open { url, log } = &self.log else { return Ok(()) };
         let (url, log) = (url.clone(), Arc::clone(log));
         let page = ListPage { limit: READ_MAX, unfinished_only: true, ..ListPage::default() };
         let unfinished = log.list(&page).await.context("the log cannot be read")?;
@@ -56,13 +56,15 @@ impl Site {
                 if !is_late && !meant.iter().any(|meant| meant.fits(&name)) {
                     continue;
                 }
-                let fate = self.fate(&name, &decided.evidence).await?;
-                if matches!(fate, Fate::Unprovable | Fate::InProgress) && !here.contains(&name) {
+                let execution_outcome = self.execution_outcome(&name, &decided.evidence).await?;
+                if matches!(execution_outcome, ExecutionOutcome::Unprovable | ExecutionOutcome::InProgress)
+                    && !here.contains(&name)
+                {
                     output.note(format_args!(
                         "{} has a branch in {} too, which may still be prepared: add the --database for it",
                         record.id.gid, decided.branch.resource
                     ));
-                } else if fate == Fate::Committed {
+                } else if execution_outcome == ExecutionOutcome::Committed {
                     let plan = String::from("record that it has committed already");
                     let begun =
                         record::begin(&log, &url, actor, (&name, "finish"), plan, state("committed")).await?;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use pactum_core::id::{Cluster, PreparedName};
 use pactum_core::outcome::Decision;
-use pactum_core::verdict::Fate;
+use pactum_core::verdict::ExecutionOutcome;
 use pactum_core::vote::Evidence;
 use pactum_guards::session::POOLER_CURE;
 use pactum_proto::error::ErrorCode;
@@ -64,11 +64,11 @@ impl Trouble {
     }
 }
 
-/// The fate of an execution that was ended this way.
-pub(super) fn fate_of(end: Decision) -> Fate {
+/// The outcome of an execution that was ended this way.
+pub(super) fn outcome_of_execution(end: Decision) -> ExecutionOutcome {
     match end {
-        Decision::Commit => Fate::Committed,
-        Decision::Abort => Fate::Aborted,
+        Decision::Commit => ExecutionOutcome::Committed,
+        Decision::Abort => ExecutionOutcome::Aborted,
     }
 }
 
@@ -78,7 +78,7 @@ pub(super) enum Ended {
     /// We ended it, and the database confirms it.
     Done,
     /// Another session had already ended it, with this result.
-    Gone(Fate),
+    Gone(ExecutionOutcome),
     /// Another execution, with this xid, is prepared under the name now. Nothing was done.
     Another(u64),
 }
@@ -172,10 +172,14 @@ impl Database {
     }
 
     /// How an execution ended.
-    pub(super) async fn fate(&mut self, name: &PreparedName, evidence: &Evidence) -> Result<Fate, Trouble> {
+    pub(super) async fn execution_outcome(
+        &mut self,
+        name: &PreparedName,
+        evidence: &Evidence,
+    ) -> Result<ExecutionOutcome, Trouble> {
         match &mut self.server {
-            Server::Postgres(postgres) => postgres.fate(name, evidence).await,
-            Server::Mysql(mysql) => Box::pin(mysql.fate(name, evidence)).await,
+            Server::Postgres(postgres) => postgres.execution_outcome(name, evidence).await,
+            Server::Mysql(mysql) => Box::pin(mysql.execution_outcome(name, evidence)).await,
         }
     }
 

@@ -11,11 +11,11 @@ use pactum_coordinator::decision_log::Access;
 use pactum_coordinator::given_id::GivenId;
 use pactum_core::id::PreparedName;
 use pactum_core::outcome::{Decision, LookUpResult};
-use pactum_core::verdict::{Fate, Wish};
+use pactum_core::verdict::{ExecutionOutcome, Wish};
 use pactum_proto::error::ErrorCode;
 
 use super::act::Done;
-use super::log::Log;
+use super::log::LogReader;
 use super::plan::{Known, Plan};
 use super::record::Actor;
 use super::scan::Prepared;
@@ -197,7 +197,7 @@ impl Site {
     /// Continues without a log, for a cluster whose log is lost. The log of another cluster is ignored. If a server
     /// answers but the log cannot be opened, this is refused, because the log may still exist there.
     fn without_log(&mut self) -> Result<(), Failure> {
-        let is_refused = matches!(self.log, Log::Closed { .. });
+        let is_refused = matches!(self.log, LogReader::Closed { .. });
         if is_refused && !self.log.is_unreachable() && !self.log.is_missing() {
             let why = "--log-lost was given, but the log may still exist";
             return Err(self.no_log().cause(why).next(
@@ -209,7 +209,7 @@ impl Site {
             return Err(Failure::usage("--log-lost was given, but the log of that cluster answers")
                 .next("omit --log-lost: the log knows what was decided"));
         }
-        self.log = Log::NotNamed;
+        self.log = LogReader::NotNamed;
         Ok(())
     }
 
@@ -285,7 +285,7 @@ impl Site {
                 return Err(absent("a part of a gid can only match prepared branches"));
             }
         };
-        let Log::Open { log, .. } = &self.log else {
+        let LogReader::Open { log, .. } = &self.log else {
             return Err(absent("the log cannot be read, so the decision is unknown"));
         };
         let cluster = log.cluster().clone();
@@ -312,9 +312,9 @@ impl Site {
         let mut told = Vec::new();
         for decided in record.branches.iter().filter(meant_branch) {
             let name = PreparedName { cluster: cluster.clone(), id: record.id, branch: decided.branch.id };
-            match self.fate(&name, &decided.evidence).await? {
-                Fate::Committed => told.push(decided.branch.id),
-                Fate::Aborted => {
+            match self.execution_outcome(&name, &decided.evidence).await? {
+                ExecutionOutcome::Committed => told.push(decided.branch.id),
+                ExecutionOutcome::Aborted => {
                     return Err(Failure::new(
                         Exit::Refused,
                         format!(
@@ -325,7 +325,7 @@ impl Site {
                     .cause("it was ended by hand: a heuristic outcome, which coordinators detect by evidence")
                     .code(ErrorCode::BranchNotPrepared));
                 }
-                Fate::InProgress | Fate::Unprovable => {}
+                ExecutionOutcome::InProgress | ExecutionOutcome::Unprovable => {}
             }
         }
         if told.is_empty() {

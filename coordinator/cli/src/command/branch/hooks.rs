@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 use pactum::Resource;
 use pactum::resource::{BranchContext, BranchPresence, HookError};
 use pactum_core::outcome::Decision;
-use pactum_core::verdict::Fate;
+use pactum_core::verdict::ExecutionOutcome;
 
-use super::database::{Ended, Trouble, fate_of};
+use super::database::{Ended, Trouble, outcome_of_execution};
 use super::scan::Prepared;
 
 /// The time between attempts to end a branch.
@@ -43,15 +43,21 @@ impl Hooks {
         end: Decision,
     ) -> Result<Ended, Trouble> {
         let context = BranchContext { name: branch.name.clone(), deadline: Instant::now() + self.limit };
-        let ended = |fate| if fate == fate_of(end) { Ended::Done } else { Ended::Gone(fate) };
+        let ended = |execution_outcome| {
+            if execution_outcome == outcome_of_execution(end) {
+                Ended::Done
+            } else {
+                Ended::Gone(execution_outcome)
+            }
+        };
         let mut may_have_ended = false;
         loop {
             let trouble = match self
                 .ask(resource.overrule(&context, &branch.evidence, end == Decision::Commit))
                 .await
             {
-                Ok(BranchPresence::Committed) => return Ok(ended(Fate::Committed)),
-                Ok(BranchPresence::Aborted) => return Ok(ended(Fate::Aborted)),
+                Ok(BranchPresence::Committed) => return Ok(ended(ExecutionOutcome::Committed)),
+                Ok(BranchPresence::Aborted) => return Ok(ended(ExecutionOutcome::Aborted)),
                 Ok(BranchPresence::Open | BranchPresence::Prepared | BranchPresence::Unknown) => {
                     Trouble::Lost(String::from("the database does not tell how the branch ended"))
                 }

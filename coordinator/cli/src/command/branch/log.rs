@@ -34,7 +34,7 @@ pub(super) enum LogAnswer {
     Commit {
         /// The evidence of the branch's vote; `None` if the decision does not include this branch.
         decided: Option<Evidence>,
-        turn: Turn,
+        turn: CommitPosition,
     },
     /// Abort is decided.
     Abort {
@@ -73,14 +73,14 @@ pub(super) enum Owner {
 
 /// A branch's place in the commit order.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Turn {
+pub(super) struct CommitPosition {
     pub(super) inside: Vec<DecidedBranch>,
     pub(super) order: CommitOrder,
 }
 
 /// The decision log, or why it cannot be read.
 #[derive(Debug)]
-pub(super) enum Log {
+pub(super) enum LogReader {
     /// None was given.
     NotNamed,
     /// It could not be opened.
@@ -108,7 +108,7 @@ const GIDS_MAX: usize = 500;
 /// How often an abort is proposed before its result counts as unknown. Each attempt uses a new connection.
 const PROPOSALS_MAX: u32 = 3;
 
-impl Log {
+impl LogReader {
     /// Opens the log. If it cannot be reached, the result is [`Closed`](Self::Closed), not a failure.
     pub(super) async fn open(url: Option<LogUrl>, access: Access) -> Result<Self, Failure> {
         let Some(url) = url else { return Ok(Self::NotNamed) };
@@ -307,7 +307,7 @@ fn answer_of(record: &DecisionRecord, name: &PreparedName) -> LogAnswer {
         _ if record.id != name.id => LogAnswer::TakenByAnother,
         Decision::Commit => LogAnswer::Commit {
             decided: record.branch(name.branch).map(|decided| decided.evidence.clone()),
-            turn: Turn {
+            turn: CommitPosition {
                 inside: record.inside(name.branch).cloned().collect(),
                 order: Nesting::of(&record.details).order(),
             },

@@ -8,7 +8,7 @@ use pactum::resource::{BranchFinding, BranchPresence, BranchQuestion};
 use pactum::{MysqlResource, Resource as _};
 use pactum_core::id::{Cluster, PreparedName};
 use pactum_core::outcome::Decision;
-use pactum_core::verdict::Fate;
+use pactum_core::verdict::ExecutionOutcome;
 use pactum_core::vote::Evidence;
 use pactum_guards::pooler::{MYSQL_SESSION, shares_sessions};
 use sqlx::mysql::{MySqlConnectOptions, MySqlPoolOptions};
@@ -136,19 +136,23 @@ impl Mysql {
     }
 
     /// How an execution ended.
-    pub(super) async fn fate(&mut self, name: &PreparedName, evidence: &Evidence) -> Result<Fate, Trouble> {
+    pub(super) async fn execution_outcome(
+        &mut self,
+        name: &PreparedName,
+        evidence: &Evidence,
+    ) -> Result<ExecutionOutcome, Trouble> {
         let question = BranchQuestion::new(name.clone(), Some(evidence.clone()));
         let found = self.hooks.ask(self.resource.examine(&[question])).await?;
         let other = found.first().and_then(|finding| finding.evidence.as_ref());
         if other.is_some_and(|other| !other.same_execution(evidence)) {
             // Two executions cannot both have a marker, so this one was rolled back.
-            return Ok(Fate::Aborted);
+            return Ok(ExecutionOutcome::Aborted);
         }
         Ok(match found.first().map(|finding| finding.presence) {
-            Some(BranchPresence::Committed) => Fate::Committed,
-            Some(BranchPresence::Aborted) => Fate::Aborted,
-            Some(BranchPresence::Open | BranchPresence::Prepared) => Fate::InProgress,
-            Some(BranchPresence::Unknown) | None => Fate::Unprovable,
+            Some(BranchPresence::Committed) => ExecutionOutcome::Committed,
+            Some(BranchPresence::Aborted) => ExecutionOutcome::Aborted,
+            Some(BranchPresence::Open | BranchPresence::Prepared) => ExecutionOutcome::InProgress,
+            Some(BranchPresence::Unknown) | None => ExecutionOutcome::Unprovable,
         })
     }
 

@@ -3,7 +3,7 @@
 
 use pactum_coordinator::decision_log::SURVIVES;
 use pactum_core::outcome::{Decision, HeuristicOutcome};
-use pactum_core::verdict::{self, Act, Execution, Fate, Wish};
+use pactum_core::verdict::{self, Act, Execution, ExecutionOutcome, Wish};
 use pactum_proto::error::ErrorCode;
 
 use super::log::{LogAnswer, Owner};
@@ -62,11 +62,11 @@ impl Known {
 
     fn refusal(&self, refusal: verdict::Refusal, overrules: bool) -> Refusal {
         let (code, why, next) = match refusal {
-            verdict::Refusal::OtherExecution(fate) => (
+            verdict::Refusal::OtherExecution(execution_outcome) => (
                 ErrorCode::BranchNotPrepared,
                 format!(
                     "commit is decided for another execution, {}: this one may hold the only copy of that work",
-                    told(fate)
+                    told(execution_outcome)
                 ),
                 "compare the databases; then end it with --overrule commit or --overrule rollback",
             ),
@@ -242,8 +242,8 @@ impl LogAnswer {
             Self::OtherCluster(cluster) => format!("this log belongs to cluster {cluster}"),
             Self::Commit { .. } => match execution {
                 Some(Execution::Decided) => "commit is decided for this execution".to_owned(),
-                Some(Execution::Other(fate)) => {
-                    format!("commit is decided for another execution, {}", told(fate))
+                Some(Execution::Other(execution_outcome)) => {
+                    format!("commit is decided for another execution, {}", told(execution_outcome))
                 }
                 Some(Execution::NotNamed) => "commit is decided, but without this branch".to_owned(),
                 Some(Execution::Unclear) | None => {
@@ -287,12 +287,12 @@ pub(super) fn heuristic(outcome: HeuristicOutcome) -> &'static str {
     }
 }
 
-fn told(fate: Option<Fate>) -> &'static str {
-    match fate {
-        Some(Fate::Committed) => "which has committed",
-        Some(Fate::Aborted) => "which was rolled back",
-        Some(Fate::InProgress) => "which is still ending, or prepared in another database",
-        Some(Fate::Unprovable) | None => "whose result this database can no longer prove",
+fn told(execution_outcome: Option<ExecutionOutcome>) -> &'static str {
+    match execution_outcome {
+        Some(ExecutionOutcome::Committed) => "which has committed",
+        Some(ExecutionOutcome::Aborted) => "which was rolled back",
+        Some(ExecutionOutcome::InProgress) => "which is still ending, or prepared in another database",
+        Some(ExecutionOutcome::Unprovable) | None => "whose result this database can no longer prove",
     }
 }
 

@@ -9,13 +9,13 @@ use pactum::{PostgresResource, Resource as _};
 use pactum_coordinator::config::LogUrl;
 use pactum_core::id::{Cluster, PreparedName};
 use pactum_core::outcome::Decision;
-use pactum_core::verdict::Fate;
+use pactum_core::verdict::ExecutionOutcome;
 use pactum_core::vote::Evidence;
 use pactum_guards::session::{self, Pooler};
 use sqlx::postgres::{PgDatabaseError, PgPoolOptions, PgSeverity};
 use sqlx::{ConnectOptions as _, Executor as _, PgConnection, PgPool, Row as _};
 
-use super::database::{Ended, Trouble, fate_of, refuse_pooler, unreachable};
+use super::database::{Ended, Trouble, outcome_of_execution, refuse_pooler, unreachable};
 use super::hooks::Hooks;
 use super::scan::Prepared;
 use crate::exit::Exit;
@@ -166,8 +166,12 @@ impl Postgres {
     }
 
     /// How an execution ended.
-    pub(super) async fn fate(&self, name: &PreparedName, evidence: &Evidence) -> Result<Fate, Trouble> {
-        self.hooks.ask(self.resource.fate(name, evidence)).await
+    pub(super) async fn execution_outcome(
+        &self,
+        name: &PreparedName,
+        evidence: &Evidence,
+    ) -> Result<ExecutionOutcome, Trouble> {
+        self.hooks.ask(self.resource.execution_outcome(name, evidence)).await
     }
 
     /// Ends this execution of a branch, and no other.
@@ -180,11 +184,13 @@ impl Postgres {
             Ok(Some(other)) if other != branch.xid => return Ok(Ended::Another(other)),
             found => matches!(found, Ok(None)),
         };
-        if was_gone && self.fate(&branch.name, &branch.evidence).await? == Fate::Unprovable {
-            return Ok(Ended::Gone(Fate::Unprovable));
+        if was_gone
+            && self.execution_outcome(&branch.name, &branch.evidence).await? == ExecutionOutcome::Unprovable
+        {
+            return Ok(Ended::Gone(ExecutionOutcome::Unprovable));
         }
         let ended = self.hooks.end(&self.resource, branch, end).await?;
-        Ok(if was_gone && ended == Ended::Done { Ended::Gone(fate_of(end)) } else { ended })
+        Ok(if was_gone && ended == Ended::Done { Ended::Gone(outcome_of_execution(end)) } else { ended })
     }
 }
 

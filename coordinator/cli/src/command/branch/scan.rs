@@ -132,10 +132,10 @@ pub(super) async fn scan(
             .extend(database.executions(cluster).await?.into_iter().map(|one| (one.name, one.evidence)));
     }
     // What has ended between the two lists is left out.
-    let with_evidence = |row: Listed| {
+    let with_evidence = |row: ServerRow| {
         let evidence = executions.remove(&row.name)?;
         let (xid, _) = evidence::read(&evidence).filter(|(xid, _)| low_half(*xid) == row.low_xid)?;
-        let Listed { name, xid_age, owner, prepared_at, age, .. } = row;
+        let ServerRow { name, xid_age, owner, prepared_at, age, .. } = row;
         let (locks, blocks) = (Vec::new(), Vec::new());
         Some(Prepared {
             name,
@@ -179,7 +179,7 @@ pub(super) async fn others(database: &mut Postgres, cluster: &Cluster) -> Result
     let all = listed(database, PreparedName::PREFIX).await?.into_iter();
     Ok(all
         .filter(|row| row.name.cluster != *cluster)
-        .map(|Listed { name, age, .. }| Other { name, age })
+        .map(|ServerRow { name, age, .. }| Other { name, age })
         .collect())
 }
 
@@ -226,7 +226,7 @@ fn low_half(xid: u64) -> String {
 }
 
 /// A row of the server's list. It is no evidence.
-struct Listed {
+struct ServerRow {
     name: PreparedName,
     low_xid: String,
     xid_age: i64,
@@ -235,13 +235,13 @@ struct Listed {
     age: Duration,
 }
 
-async fn listed(database: &mut Postgres, prefix: &str) -> Result<Vec<Listed>, Trouble> {
+async fn listed(database: &mut Postgres, prefix: &str) -> Result<Vec<ServerRow>, Trouble> {
     let read =
         async |connection: &mut PgConnection| sqlx::query_as(LISTED).bind(prefix).fetch_all(connection).await;
     let rows: Vec<(String, _, _, _, f64, f64)> = database.run(read).await?;
     // A name that has our prefix but not our format is not ours.
     let ours = rows.into_iter().filter_map(|(name, low_xid, xid_age, owner, at, age)| {
-        Some(Listed {
+        Some(ServerRow {
             name: name.parse().ok()?,
             low_xid,
             xid_age,

@@ -9,20 +9,19 @@ use pactum_coordinator::decision_log::{AuditKind, AuditPage};
 use pactum_core::commit_order::CommitOrder;
 use pactum_core::id::PreparedName;
 use pactum_core::outcome::{DecidedBranch, Decision};
-use pactum_core::verdict::Fate;
+use pactum_core::verdict::ExecutionOutcome;
 use pactum_proto::error::ErrorCode;
 
-use super::Site;
 use super::finish::Planned;
-use super::log::{Log, LogAnswer, Owner, Turn, living};
+use super::log::{CommitPosition, LogAnswer, LogReader, Owner, living};
 use super::plan::{Known, Plan, Refusal};
-use super::record;
+use super::{Site, record};
 
 /// How many of the newest entries of the audit are read.
 const AUDITS_MAX: u32 = 1000;
 
 /// `None` if it waits for no branch.
-fn turn(known: &Known) -> Option<&Turn> {
+fn turn(known: &Known) -> Option<&CommitPosition> {
     let LogAnswer::Commit { turn, .. } = &known.answer else { return None };
     Some(turn).filter(|turn| !turn.inside.is_empty())
 }
@@ -39,7 +38,7 @@ impl Site {
         chosen.sort_by_key(|planned| place(planned));
         let waiting = chosen.iter().filter(|(_, known, _)| turn(known).is_some());
         let owners: BTreeSet<_> = waiting.map(|(branch, ..)| branch.name.id.incarnation).collect();
-        let (Log::Open { log, .. }, false) = (&self.log, owners.is_empty()) else { return };
+        let (LogReader::Open { log, .. }, false) = (&self.log, owners.is_empty()) else { return };
         // What cannot be read proves nothing.
         let owners = living(log, &owners).await.unwrap_or_default();
         let audit = log.audit(AuditPage::Before(None), AUDITS_MAX).await.unwrap_or_default();
@@ -56,7 +55,10 @@ impl Site {
             for inner in turn(known).into_iter().flat_map(|turn| &turn.inside).filter(|_| !has_waited) {
                 let name = PreparedName { branch: inner.branch.id, ..branch.name.clone() };
                 if !ended.contains(&record::target(&name))
-                    && !matches!(self.fate(&name, &inner.evidence).await, Ok(Fate::Committed | Fate::Aborted))
+                    && !matches!(
+                        self.execution_outcome(&name, &inner.evidence).await,
+                        Ok(ExecutionOutcome::Committed | ExecutionOutcome::Aborted)
+                    )
                 {
                     *plan = Plan::Leave(refusal(inner));
                 }

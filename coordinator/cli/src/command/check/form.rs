@@ -11,7 +11,7 @@ use crate::output::{Output, problem};
 /// The states that monitoring systems know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Level {
+pub(super) enum MonitorState {
     Ok,
     /// The cluster could not be checked.
     Unknown,
@@ -19,7 +19,7 @@ pub(super) enum Level {
     Critical,
 }
 
-impl Level {
+impl MonitorState {
     fn of(problem: &ProblemView) -> Self {
         match problem.severity {
             Severity::Ticket => Self::Warning,
@@ -41,7 +41,7 @@ impl Level {
 /// What a check has found.
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
-    pub(super) status: Level,
+    pub(super) status: MonitorState,
     /// One line.
     summary: String,
     /// `None` if the coordinator has not listed them.
@@ -50,13 +50,13 @@ pub(super) struct Report {
 
 impl Report {
     pub(super) fn of(problems: Vec<ProblemView>) -> Self {
-        let status = problems.iter().map(Level::of).max().unwrap_or(Level::Ok);
+        let status = problems.iter().map(MonitorState::of).max().unwrap_or(MonitorState::Ok);
         let ids: Vec<&str> = problems.iter().map(|problem| problem.id.as_str()).collect();
         let summary = if ids.is_empty() { "no problems".to_owned() } else { ids.join(", ") };
         Self { problems: Some(problems), ..Self::only(status, &summary) }
     }
 
-    pub(super) fn only(status: Level, summary: &str) -> Self {
+    pub(super) fn only(status: MonitorState, summary: &str) -> Self {
         Self { status, summary: one_line(summary), problems: None }
     }
 }
@@ -107,7 +107,7 @@ fn prometheus(report: &Report) -> String {
         gauge(
             "problem_status",
             "Severity of a problem: 1 warning, 2 critical.",
-            each(|one| Level::of(one).exit() as u64),
+            each(|one| MonitorState::of(one).exit() as u64),
         ),
         gauge("problem_age_seconds", "How long a problem has lasted.", each(|one| one.age().as_secs())),
         gauge(

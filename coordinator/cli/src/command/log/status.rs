@@ -28,7 +28,7 @@ impl Status {
     pub(super) async fn run(self, output: &Output) -> Result<Exit, Failure> {
         let opened = Opened::open(self.which, Access::Read).await?;
         let status = opened.log.status().await.map_err(|error| opened.not_read(&error))?;
-        let view = StatusView::new(&opened.url, status, opened.log.servers());
+        let view = LogStatusView::new(&opened.url, status, opened.log.servers());
         if output.for_people() {
             output.text(view.page())?;
             output.hint(view.next());
@@ -41,7 +41,7 @@ impl Status {
 
 /// The state of a log in JSON output.
 #[derive(Debug, Serialize)]
-struct StatusView {
+struct LogStatusView {
     log: LogUrl,
     kind: &'static str,
     cluster: String,
@@ -84,7 +84,7 @@ struct EventView {
     detail: String,
 }
 
-impl StatusView {
+impl LogStatusView {
     fn new(url: &LogUrl, status: LogStatus, servers: Vec<ServerState>) -> Self {
         Self {
             log: url.clone(),

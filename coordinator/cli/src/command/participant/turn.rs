@@ -22,7 +22,7 @@ pub(super) enum Way {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Turn {
+pub(crate) struct DrainOptions {
     /// The resource
     #[arg(required = true, value_name = "NAME")]
     resources: Vec<String>,
@@ -33,7 +33,7 @@ pub(crate) struct Turn {
     doing: Usually,
 }
 
-impl Turn {
+impl DrainOptions {
     /// Runs the command for each resource.
     pub(super) async fn run(self, global: &Global, output: &Output, way: Way) -> Result<Exit, Failure> {
         let terms = self.doing.terms(output, false)?;

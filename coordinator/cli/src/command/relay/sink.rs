@@ -23,7 +23,7 @@ use crate::typed::unquoted;
 /// Options that say where the messages go.
 #[derive(Debug, Args)]
 #[group(skip)]
-pub(super) struct Target {
+pub(super) struct SinkOptions {
     /// Where to send them: `nats://host:4222` (`tls://` for TLS), `kafka://host:9092`, or a webhook's `https://host/path`.
     /// Separate several brokers by commas
     #[arg(long, value_name = "URL", required_unless_present = "to_file")]
@@ -58,7 +58,7 @@ enum AnySink {
     Webhook(Box<Webhook>),
 }
 
-impl Target {
+impl SinkOptions {
     /// Does not wait for a broker.
     pub(super) async fn open(self) -> Result<Current, Failure> {
         let files = self.to_file.iter().chain(&self.credentials).cloned().collect();

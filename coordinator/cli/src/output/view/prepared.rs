@@ -11,7 +11,7 @@ use serde::Serialize;
 pub(crate) struct PreparedView {
     pub(crate) branches: Vec<PreparedBranchView>,
     /// Resources that did not answer, or answered incompletely.
-    pub(crate) problems: Vec<ProblemView>,
+    pub(crate) problems: Vec<UnlistedResourceView>,
 }
 
 /// A branch that is prepared in a database.
@@ -29,7 +29,7 @@ pub(crate) struct PreparedBranchView {
 
 /// A resource whose branches are not all known.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct ProblemView {
+pub(crate) struct UnlistedResourceView {
     pub(crate) resource: String,
     pub(crate) problem: String,
 }
@@ -48,7 +48,7 @@ impl From<v1::ListBranchesResponse> for PreparedView {
             problems: from
                 .problems
                 .into_iter()
-                .map(|problem| ProblemView { resource: problem.resource, problem: problem.problem })
+                .map(|problem| UnlistedResourceView { resource: problem.resource, problem: problem.problem })
                 .collect(),
         }
     }

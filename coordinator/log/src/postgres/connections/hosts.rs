@@ -79,11 +79,6 @@ impl Hosts {
         Some(survey)
     }
 
-    #[must_use]
-    pub(crate) fn called(self, name: &str) -> Self {
-        Self { name: name.to_owned(), ..self }
-    }
-
     /// The options for a new connection to one host.
     async fn current(&self, host: &Host) -> Result<PgConnectOptions, DecisionLogError> {
         let mut options = self.address.options(host);

@@ -29,7 +29,7 @@ const IS_IN_DOUBT: &str =
 
 /// The log that the database has.
 #[derive(Debug)]
-pub(crate) struct Found {
+pub(crate) struct FoundLog {
     /// Its cluster name before any move.
     pub(crate) first_name: String,
     /// The cluster whose log was moved here.
@@ -70,7 +70,7 @@ impl Target {
 
     /// Makes an empty log if there is none, and begins the transaction. An unused log is locked, and so stays unused. One
     /// with coordinators is neither locked nor upgraded.
-    pub(crate) async fn claim(&mut self) -> Result<Found, DecisionLogError> {
+    pub(crate) async fn claim(&mut self) -> Result<FoundLog, DecisionLogError> {
         let is_served = self.has_log && migration::has_incarnations(&mut self.session).await?;
         let access = if is_served { Access::Read } else { Access::Serve };
         migration::prepare(&mut self.session, self.primary.clone(), access, false).await?;
@@ -81,7 +81,7 @@ impl Target {
         let statement = sqlx::query_as(LOOK).bind(ACT).fetch_optional(&mut self.session.connection);
         let (first_name, moved_from, is_used) =
             watch(MOVE_ANSWER.get(), statement).await?.ok_or_else(rows::no_state)?;
-        Ok(Found { first_name, moved_from, is_used })
+        Ok(FoundLog { first_name, moved_from, is_used })
     }
 
     /// Writes a page of rows, and returns their number.

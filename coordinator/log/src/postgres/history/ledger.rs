@@ -97,13 +97,13 @@ pub(crate) struct Written {
 /// The memory of one process; see the module's documentation.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
-    state: Mutex<State>,
+    state: Mutex<LedgerState>,
     /// Set if this is one of several servers.
     pub(crate) seat: Option<Arc<Seat>>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct LedgerState {
     current: Option<Era>,
     /// The highest position seen in the current era.
     position: u64,
@@ -143,10 +143,10 @@ struct Own {
 
 impl Ledger {
     pub(crate) fn new(seat: Option<Arc<Seat>>, survey: Option<Arc<Survey>>) -> Self {
-        Self { state: Mutex::new(State { survey, ..State::default() }), seat }
+        Self { state: Mutex::new(LedgerState { survey, ..LedgerState::default() }), seat }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, LedgerState> {
         self.state.lock()
     }
 
@@ -364,7 +364,7 @@ impl Ledger {
     pub(crate) fn done(&self, incarnation: Incarnation) {
         let mut state = self.state();
         state.own.remove(&incarnation);
-        let needed = |state: &State, era: Era| {
+        let needed = |state: &LedgerState, era: Era| {
             state.current == Some(era) || state.own.values().any(|own| !own.lost && own.since == era)
         };
         let first = state.chapters.iter().position(|chapter| needed(&state, chapter.era));
@@ -372,7 +372,7 @@ impl Ledger {
     }
 }
 
-impl State {
+impl LedgerState {
     fn latest(&self, server: ServerIdentity) -> Option<ServerIdentity> {
         Some(ServerIdentity { timeline: self.survey.as_ref()?.latest(server.system)?, ..server })
     }

@@ -118,7 +118,7 @@ pub(crate) fn includes(voters: &[String], other: &String) -> bool {
 /// What one server knows of a coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "they do not depend on each other")]
-pub(crate) struct Known {
+pub(crate) struct KnownCoordinator {
     pub(crate) live: bool,
     pub(crate) recovered: bool,
     pub(crate) votes: bool,
@@ -133,7 +133,7 @@ pub(crate) struct Known {
 pub(crate) struct History {
     pub(crate) identity: String,
     pub(crate) floor: Gid,
-    pub(crate) coordinators: BTreeMap<Incarnation, Known>,
+    pub(crate) coordinators: BTreeMap<Incarnation, KnownCoordinator>,
 }
 
 /// A commit as a server has it. A release copies aborts in the same form.
@@ -350,7 +350,7 @@ impl Session {
         };
         for row in &found {
             let Some(id) = get::<Option<Uuid>>(row, "id")? else { continue };
-            let known = Known {
+            let known = KnownCoordinator {
                 live: get(row, "live")?,
                 recovered: get(row, "recovered")?,
                 votes: get(row, "votes")?,

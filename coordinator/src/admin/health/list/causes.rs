@@ -6,12 +6,12 @@ use pactum_proto::advice;
 use pactum_proto::v1::{self, Concern, ReportKind};
 
 use super::Findings;
-use crate::status::kind::{self, Kind, began};
+use crate::status::kind::{self, ProblemKind, began};
 use crate::status::note::{Cluster, NodeNote};
 
 /// The kinds of problem that a coordinator can find only by asking a participant of the resource. So it finds them only
 /// for resources whose participants are connected to it.
-const FOUND_BY_ASKING: [Kind; 5] =
+const FOUND_BY_ASKING: [ProblemKind; 5] =
     [kind::DATABASE_UNFIT, kind::MESSAGES_WAITING, kind::OTHER_CLUSTER, kind::QUARANTINED, kind::UNANSWERED];
 
 /// Collects the causes from three sources: what this coordinator has found, the status notes that all coordinators

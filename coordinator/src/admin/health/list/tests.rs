@@ -1,5 +1,5 @@
 use super::*;
-use crate::status::note::{Attached, NodeNote, Read, Vanished};
+use crate::status::note::{Attached, DecodedNote, NodeNote, Vanished};
 
 fn node(number: u8, resources: &[&str], observed: Vec<v1::Problem>) -> NodeNote {
     let attached = |resource: &&str| Attached {
@@ -106,7 +106,7 @@ fn a_participant_is_absent_only_if_no_coordinator_has_it() {
         participants: [("stock".to_owned(), 1)].into(),
         ..Vanished::default()
     };
-    cluster.vanished.push(Read { name: String::new(), age: Duration::from_hours(1), content });
+    cluster.vanished.push(DecodedNote { name: String::new(), age: Duration::from_hours(1), content });
     assert_eq!(summary(&findings, &cluster), one("participant_absent:stock", 3));
     assert!(list(&findings, &cluster).problems[0].cause.contains("web/7"));
     assert_eq!(summary(&Findings::default(), &cluster), [], "nothing waits for the service");

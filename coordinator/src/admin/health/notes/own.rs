@@ -16,7 +16,7 @@ use crate::admin::health::onsets::LIST_VALID;
 use crate::admin::inspect::find::Found;
 use crate::admin::inspect::show::{self, Surroundings};
 use crate::metrics::{Series, not_ready};
-use crate::status::kind::{self, Kind, LOG};
+use crate::status::kind::{self, LOG, ProblemKind};
 use crate::status::note::{Driven, NodeNote};
 
 /// A note lists at most `DRIVEN_MAX` transactions, oldest first. Only the first `WITH_STEPS_MAX` of them include their
@@ -68,7 +68,7 @@ impl Admin {
     }
 
     /// Creates a problem that concerns this process.
-    fn problem_here(&self, kind: Kind, cause: &str) -> v1::Problem {
+    fn problem_here(&self, kind: ProblemKind, cause: &str) -> v1::Problem {
         let v1::Node { name, host, .. } = &self.notes.node;
         v1::Problem { host: host.clone(), ..kind.at(name, &format!("{name} {cause}")) }
     }

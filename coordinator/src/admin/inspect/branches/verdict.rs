@@ -39,7 +39,7 @@ pub(super) enum Owner {
 
 /// What is known of a branch's transaction.
 #[derive(Clone, Debug)]
-pub(super) enum Facts<'a> {
+pub(super) enum BranchFacts<'a> {
     /// It is open here.
     Open(&'a TransactionView),
     /// This record is in the log. The owner's state is there if it was looked up.
@@ -59,7 +59,7 @@ pub(super) fn is_stuck(verdict: BranchVerdict) -> bool {
     matches!(verdict, BranchVerdict::Orphan | BranchVerdict::Quarantined)
 }
 
-impl Facts<'_> {
+impl BranchFacts<'_> {
     /// The verdict, with a sentence that explains it.
     pub(super) fn judge(&self, prepared: &Prepared) -> (BranchVerdict, String) {
         let known = self.known(prepared);

@@ -28,11 +28,11 @@ const BATCHES: [usize; 6] = [128, 256, 512, 1024, 2048, 4096];
 const CONNECTIONS: [usize; 3] = [1, 2, 4];
 
 /// One row at a time.
-pub const SINGLE_ROW: Kind = Kind::Rows { batch: 1, connections: 1 };
+pub const SINGLE_ROW: Case = Case::Rows { batch: 1, connections: 1 };
 
 /// What is measured in each round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum Case {
     /// Transactions with the SDK.
     Submit { participants: u16, in_flight: u32 },
     /// Transactions with unary calls.
@@ -68,12 +68,12 @@ pub async fn measure_all(options: &Commit, output: &Output) -> Result<Report, Fa
 }
 
 /// The samples, and the processes that took them.
-pub struct Taken {
-    bench: Bench,
+pub struct Measurement {
+    bench: Setup,
     log: LogKind,
     delay: Option<Duration>,
     rounds: u32,
-    kinds: Vec<Kind>,
+    kinds: Vec<Case>,
     /// For each kind, one sample per round.
     samples: Vec<Vec<Sample>>,
     /// For each kind, the sample of a run through forwarders.
@@ -86,7 +86,7 @@ pub async fn measure_sizes(
     options: &Common,
     sizes: &[(u16, u32)],
     output: &Output,
-) -> Result<Taken, Failure> {
+) -> Result<Measurement, Failure> {
     let rounds = options.rounds.unwrap_or(ROUNDS);
     let time = options.measure.unwrap_or(MEASURE);
     let place = Place::make(log, options.log_delay).await?;
@@ -94,15 +94,15 @@ pub async fn measure_sizes(
         LogKind::ThreePostgres => Some(Place::make(LogKind::Postgres, options.log_delay).await?),
         LogKind::Postgres | LogKind::Sqlite | LogKind::Memory => None,
     };
-    let mut bench = Bench { place, one, time, load: Process::start("load", &Orders::Load).await?, row: None };
+    let mut bench = Setup { place, one, time, load: Process::start("load", &Orders::Load).await?, row: None };
 
-    let submit = |&(participants, in_flight): &(u16, u32)| Kind::Submit { participants, in_flight };
-    let mut kinds: Vec<Kind> = sizes.iter().map(submit).collect();
-    kinds.extend(bench.one.is_some().then_some(Kind::OneServer));
-    kinds.extend([Kind::Unary, Kind::Nothing]);
+    let submit = |&(participants, in_flight): &(u16, u32)| Case::Submit { participants, in_flight };
+    let mut kinds: Vec<Case> = sizes.iter().map(submit).collect();
+    kinds.extend(bench.one.is_some().then_some(Case::OneServer));
+    kinds.extend([Case::Unary, Case::Nothing]);
     // An unmeasured run, after which everything is in memory and the log has a row to copy.
     output.note("warming up");
-    bench.take(Kind::Submit { participants: REFERENCE.0, in_flight: 64 }, false).await?;
+    bench.take(Case::Submit { participants: REFERENCE.0, in_flight: 64 }, false).await?;
     if log == LogKind::Postgres {
         output.note("looking for the ceiling");
         let best = bench.best_ceiling().await?;
@@ -113,26 +113,26 @@ pub async fn measure_sizes(
         samples[case].push(bench.take(kinds[case], false).await?);
     }
     let counted = kinds.iter().map(|_| None).collect();
-    Ok(Taken { bench, log, delay: options.log_delay, rounds, kinds, samples, counted })
+    Ok(Measurement { bench, log, delay: options.log_delay, rounds, kinds, samples, counted })
 }
 
-impl Taken {
+impl Measurement {
     /// The samples of a kind, one per round. Empty if it was not measured.
-    pub fn of(&self, kind: Kind) -> &[Sample] {
+    pub fn of(&self, kind: Case) -> &[Sample] {
         let mut both = self.kinds.iter().zip(&self.samples);
         both.find(|(one, _)| **one == kind).map_or(&[], |(_, samples)| samples)
     }
 
     /// The samples of the best rate at which rows are written.
     pub fn ceiling(&self) -> &[Sample] {
-        let best = self.kinds.iter().find(|kind| matches!(kind, Kind::Rows { .. }) && **kind != SINGLE_ROW);
+        let best = self.kinds.iter().find(|kind| matches!(kind, Case::Rows { .. }) && **kind != SINGLE_ROW);
         best.map_or(&[], |kind| self.of(*kind))
     }
 
     /// Runs everything once through forwarders, except for rows, where it would show nothing.
     async fn count(&mut self) -> Result<(), Failure> {
         for (kind, counted) in self.kinds.iter().zip(&mut self.counted) {
-            if !matches!(kind, Kind::Rows { .. }) {
+            if !matches!(kind, Case::Rows { .. }) {
                 *counted = Some(self.bench.take(*kind, true).await?);
             }
         }
@@ -142,14 +142,14 @@ impl Taken {
     /// Ends the processes, and returns the report.
     pub async fn end(self) -> Result<Report, Failure> {
         let report = put_together(&self);
-        let Bench { place, one, load, .. } = self.bench;
+        let Setup { place, one, load, .. } = self.bench;
         load.stop().await?;
         remove((place, one)).await;
         Ok(report)
     }
 }
 
-struct Bench {
+struct Setup {
     place: Place,
     /// A log on one server, to compare with one on several.
     one: Option<Place>,
@@ -159,17 +159,17 @@ struct Bench {
     row: Option<(String, String)>,
 }
 
-impl Bench {
+impl Setup {
     /// Takes one sample, with an empty log and new processes. If traffic is `counted`, the run goes through forwarders, and
     /// its times are meaningless.
-    async fn take(&mut self, kind: Kind, counted: bool) -> Result<Sample, Failure> {
+    async fn take(&mut self, kind: Case, counted: bool) -> Result<Sample, Failure> {
         self.place.empty().await?;
         match kind {
-            Kind::Rows { batch, connections } => self.rows(batch, connections, self.time).await,
-            Kind::Submit { participants, in_flight } => {
+            Case::Rows { batch, connections } => self.rows(batch, connections, self.time).await,
+            Case::Submit { participants, in_flight } => {
                 self.system(participants, in_flight, counted, Work::Submit).await
             }
-            Kind::OneServer => {
+            Case::OneServer => {
                 let Some(one) = self.one.take() else {
                     return Err(Failure::failed("there is no log on one server"));
                 };
@@ -179,8 +179,8 @@ impl Bench {
                 self.one = Some(std::mem::replace(&mut self.place, several));
                 sample
             }
-            Kind::Unary => self.system(REFERENCE.0, UNARY_IN_FLIGHT, counted, Work::UnarySubmit).await,
-            Kind::Nothing => {
+            Case::Unary => self.system(REFERENCE.0, UNARY_IN_FLIGHT, counted, Work::UnarySubmit).await,
+            Case::Nothing => {
                 let nothing = |work: SubmitWork| Work::Nothing { coordinator: work.coordinator };
                 self.system(REFERENCE.0, UNARY_IN_FLIGHT, counted, nothing).await
             }
@@ -213,14 +213,14 @@ impl Bench {
     }
 
     /// The batch size and number of connections with which most rows are written.
-    async fn best_ceiling(&mut self) -> Result<Kind, Failure> {
-        let mut best = (0.0, Kind::Rows { batch: BATCHES[0], connections: CONNECTIONS[0] });
+    async fn best_ceiling(&mut self) -> Result<Case, Failure> {
+        let mut best = (0.0, Case::Rows { batch: BATCHES[0], connections: CONNECTIONS[0] });
         for connections in CONNECTIONS {
             for batch in BATCHES {
                 self.place.empty().await?;
                 let rate = self.rows(batch, connections, self.time / 4).await?.rate();
                 if rate > best.0 {
-                    best = (rate, Kind::Rows { batch, connections });
+                    best = (rate, Case::Rows { batch, connections });
                 }
             }
         }
@@ -228,26 +228,26 @@ impl Bench {
     }
 }
 
-fn put_together(taken: &Taken) -> Report {
+fn put_together(taken: &Measurement) -> Report {
     let mut report = Report::new("commit", taken.log, taken.delay, taken.rounds);
-    let reference = taken.of(Kind::Submit { participants: REFERENCE.0, in_flight: REFERENCE.1 });
+    let reference = taken.of(Case::Submit { participants: REFERENCE.0, in_flight: REFERENCE.1 });
     for ((kind, samples), counted) in taken.kinds.iter().zip(&taken.samples).zip(&taken.counted) {
         let row = |name, participants, in_flight| {
             Row::new(name, participants, in_flight, samples).counted(counted.as_ref())
         };
         let ratio = (!reference.is_empty()).then(|| ratios(reference, samples, Sample::rate).median);
         match *kind {
-            Kind::Submit { participants, in_flight } => {
+            Case::Submit { participants, in_flight } => {
                 report.runs.push(row("submit", participants, in_flight));
             }
-            Kind::Unary => report.runs.push(row("unary-submit", REFERENCE.0, UNARY_IN_FLIGHT)),
-            Kind::OneServer => {
+            Case::Unary => report.runs.push(row("unary-submit", REFERENCE.0, UNARY_IN_FLIGHT)),
+            Case::OneServer => {
                 report.beside.push(row("one-server", REFERENCE.0, REFERENCE.1));
                 report.ratio_to_one_server = ratio;
             }
-            Kind::Nothing => report.beside.push(row("unary-nothing", 0, UNARY_IN_FLIGHT)),
-            Kind::Rows { batch: 1, .. } => report.beside.push(row("single-row-commit", 0, 1)),
-            Kind::Rows { batch, connections } => {
+            Case::Nothing => report.beside.push(row("unary-nothing", 0, UNARY_IN_FLIGHT)),
+            Case::Rows { batch: 1, .. } => report.beside.push(row("single-row-commit", 0, 1)),
+            Case::Rows { batch, connections } => {
                 let ceiling = row("ceiling", 0, u32::try_from(connections).unwrap_or(u32::MAX));
                 report.beside.push(Row { rows_per_statement: Some(batch), ..ceiling });
                 report.ceiling_rows_per_second = Some(Spread::of(samples.iter().map(Sample::rate)).median);

@@ -13,7 +13,7 @@ use std::time::{Duration, SystemTime};
 use futures::TryFutureExt as _;
 use pactum_process::{Forwarder, host_and_port};
 use pactum_terminal::{Context as _, Failure};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -81,14 +81,14 @@ impl Wires {
         // A log on several servers has an address for each.
         let mut forwarded = Vec::new();
         for url in url.split(' ') {
-            forwarded.push(self.through(url.to_owned(), Kind::Postgres).await?);
+            forwarded.push(self.through(url.to_owned(), Protocol::Postgres).await?);
         }
         Ok(forwarded.join(" "))
     }
 
     /// The URL at which to reach a coordinator.
     pub async fn grpc(&mut self, url: String) -> Result<String, Failure> {
-        self.through(url, Kind::Grpc).await
+        self.through(url, Protocol::Grpc).await
     }
 
     /// The traffic of all forwarders in a past period. `None` if there are none. The counts have a history, because on a
@@ -98,7 +98,7 @@ impl Wires {
     /// A forwarder has read data that it does not understand.
     pub fn traffic(&self, period: &Range<SystemTime>) -> Result<Option<Traffic>, Failure> {
         let Some(counts) = &self.counts else { return Ok(None) };
-        let counts = lock(counts);
+        let counts = counts.lock();
         if counts.unclear {
             return Err(Failure::failed(
                 "cannot count the traffic: it does not follow the expected protocol",
@@ -107,7 +107,7 @@ impl Wires {
         Ok(Some(counts.during(period)))
     }
 
-    async fn through(&mut self, url: String, kind: Kind) -> Result<String, Failure> {
+    async fn through(&mut self, url: String, kind: Protocol) -> Result<String, Failure> {
         let Some(counts) = &self.counts else { return Ok(url) };
         let counts = Arc::clone(counts);
         let forwarder =
@@ -119,7 +119,7 @@ impl Wires {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum Protocol {
     Postgres,
     Grpc,
 }
@@ -217,21 +217,17 @@ where
 async fn count(
     client: TcpStream,
     server: TcpStream,
-    kind: Kind,
+    kind: Protocol,
     counts: Arc<Mutex<Counts>>,
 ) -> io::Result<()> {
     let conversation = Mutex::new(match kind {
-        Kind::Postgres => Conversation::Postgres(postgres::Conversation::default()),
-        Kind::Grpc => Conversation::Grpc(grpc::Conversation::default()),
+        Protocol::Postgres => Conversation::Postgres(postgres::Conversation::default()),
+        Protocol::Grpc => Conversation::Grpc(grpc::Conversation::default()),
     });
     let ((from_client, to_client), (from_server, to_server)) = (client.into_split(), server.into_split());
     let there = pump(from_client, to_server, Side::Client, &conversation, &counts);
     let back = pump(from_server, to_client, Side::Server, &conversation, &counts);
     tokio::try_join!(there, back).map(drop)
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }
 
 async fn pump(
@@ -249,7 +245,7 @@ async fn pump(
         }
         let bytes = &buffer[..length];
         // Counted before it is forwarded, so that a request is always counted before its answer.
-        lock(conversation).hear(from, bytes, &mut lock(counts));
+        conversation.lock().hear(from, bytes, &mut counts.lock());
         write.write_all(bytes).await?;
     }
 }

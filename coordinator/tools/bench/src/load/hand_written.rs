@@ -116,7 +116,8 @@ impl Worker for HandWritten {
     async fn once(&mut self, transfers: Transfers) -> Result<u64, BoxError> {
         let transaction = Uuid::now_v7();
         let [from, to] = transfers.hot(self.accounts).draw();
-        let mut banks = self.banks.each_ref().map(|pool| Bank { pool, name: transaction, branch: None });
+        let mut banks =
+            self.banks.each_ref().map(|pool| LazyBranch { pool, name: transaction, branch: None });
         let (one, other) = if self.in_turn {
             // On hot rows, all transfers lock in the same order, so there is no deadlock.
             self.script.run([from, to], &mut banks).await?;
@@ -143,13 +144,13 @@ impl Worker for HandWritten {
 }
 
 /// A bank whose branch begins at its first statement.
-struct Bank<'a> {
+struct LazyBranch<'a> {
     pool: &'a PgPool,
     name: Uuid,
     branch: Option<Branch>,
 }
 
-impl Session for Bank<'_> {
+impl Session for LazyBranch<'_> {
     async fn run(&mut self, query: Query) -> Result<(), BoxError> {
         let branch = match &mut self.branch {
             Some(branch) => branch,
@@ -159,7 +160,7 @@ impl Session for Bank<'_> {
     }
 }
 
-impl Bank<'_> {
+impl LazyBranch<'_> {
     async fn prepare(self) -> Result<Branch, BoxError> {
         Ok(self.branch.ok_or("a transfer must use both banks")?.prepare().await?)
     }

@@ -16,6 +16,9 @@ use self::panels::{Content, Drawn, FONT, Panel, Spread, figure};
 use super::{Report, Row};
 use crate::options::Common;
 
+/// Reads one figure of a row.
+type Figure = fn(&Row) -> Spread;
+
 /// The width of the picture, and the height of its header.
 const WIDTH: u32 = 960;
 const HEADER: u32 = 90;
@@ -120,7 +123,7 @@ fn called(row: &Row) -> String {
 }
 
 fn panels(report: &Report) -> Vec<Panel> {
-    let figures: [(_, _, fn(&Row) -> Spread); 2] = [
+    let figures: [(_, _, Figure); 2] = [
         ("Throughput", "transactions per second", |row| (row.tx_per_second, row.tx_per_second_range)),
         ("Latency: 99 of 100 take at most", "milliseconds", |row| (row.p99_ms, row.p99_ms_range)),
     ];

@@ -18,7 +18,7 @@ use pactum_terminal::{Context as _, Failure};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::ChangeError;
-use super::store::{Asked, CommitAnswer, HoldAnswer, Store};
+use super::store::{Asked, CommitAnswer, HoldAnswer, StoreFile};
 
 /// A bank in a SQLite file.
 #[derive(Clone, Debug)]
@@ -29,7 +29,7 @@ pub(super) struct SqliteBank {
 #[derive(Debug)]
 struct Inner {
     name: ResourceName,
-    store: Store,
+    store: StoreFile,
     enlister: OnceLock<Enlister>,
     /// Requested changes that are not prepared yet.
     asked: Mutex<HashMap<(TransactionId, BranchId), Asked>>,
@@ -40,7 +40,7 @@ impl SqliteBank {
     pub(super) async fn open(name: &str, path: &Path) -> Result<Self, Failure> {
         let failed = format!("{name} cannot use its file {}", path.display());
         let name: ResourceName = name.parse().context(&failed)?;
-        let store = Store::open(path).await.context(&failed)?;
+        let store = StoreFile::open(path).await.context(&failed)?;
         let (enlister, asked) = (OnceLock::new(), Mutex::default());
         Ok(Self { inner: Arc::new(Inner { name, store, enlister, asked }) })
     }

@@ -64,7 +64,7 @@ pub(super) struct Asked {
     pub(super) amount: i64,
 }
 
-/// The result of [`Store::hold`].
+/// The result of [`StoreFile::hold`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum HoldAnswer {
     /// The hold is durable.
@@ -73,7 +73,7 @@ pub(super) enum HoldAnswer {
     Refused(String),
 }
 
-/// The result of [`Store::commit`].
+/// The result of [`StoreFile::commit`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CommitAnswer {
     /// The decided execution is durably committed, now or by an earlier call.
@@ -86,7 +86,7 @@ pub(super) enum CommitAnswer {
 
 /// An open file.
 #[derive(Clone, Debug)]
-pub(super) struct Store {
+pub(super) struct StoreFile {
     requests: mpsc::Sender<Request>,
     options: SqliteConnectOptions,
     identity: String,
@@ -134,7 +134,7 @@ fn options(path: &Path) -> SqliteConnectOptions {
         .foreign_keys(true)
 }
 
-impl Store {
+impl StoreFile {
     pub(super) async fn open(path: &Path) -> Result<Self, StoreError> {
         let options = options(path);
         let mut connection = options.connect().await?;
@@ -239,11 +239,11 @@ mod tests {
         }
     }
 
-    async fn bank() -> (tempfile::TempDir, std::path::PathBuf, Store) {
+    async fn bank() -> (tempfile::TempDir, std::path::PathBuf, StoreFile) {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("bank.db");
         create(&path, 4, 100).await.unwrap();
-        let store = Store::open(&path).await.unwrap();
+        let store = StoreFile::open(&path).await.unwrap();
         store.check().await.unwrap();
         (directory, path, store)
     }
@@ -312,7 +312,7 @@ mod tests {
         let (_directory, path, store) = bank().await;
         let evidence = held(store.hold(&name(1), Asked { account: 0, amount: -30 }).await.unwrap());
         drop(store);
-        let store = Store::open(&path).await.unwrap();
+        let store = StoreFile::open(&path).await.unwrap();
         let found = store.held(&"test".parse().unwrap()).await.unwrap();
         assert_eq!(found, [PreparedBranch { name: name(1), evidence }]);
         assert_eq!(store.held(&"other".parse().unwrap()).await.unwrap(), []);

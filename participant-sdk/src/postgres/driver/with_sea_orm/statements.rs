@@ -14,7 +14,7 @@ use sea_orm::{
 };
 
 use crate::context::borrows::Watch;
-use crate::context::tasks::Joined;
+use crate::context::tasks::JoinedWork;
 use crate::postgres::driver::BranchConnection;
 
 /// A savepoint in a branch of SeaORM. Use it as a `DatabaseTransaction`, to which it derefs as its
@@ -22,7 +22,7 @@ use crate::postgres::driver::BranchConnection;
 pub struct NestedTransaction {
     transaction: DatabaseTransaction,
     watch: Watch,
-    _open: Option<Joined>,
+    _open: Option<JoinedWork>,
 }
 
 impl NestedTransaction {

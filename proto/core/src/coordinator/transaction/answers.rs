@@ -15,7 +15,7 @@ use crate::coordinator::memory::Ending;
 use crate::id::{Branch, BranchId, ResourceName};
 use crate::outcome::{BranchOutcome, Decision, HeuristicOutcome, combine};
 use crate::time::Timestamp;
-use crate::verdict::{Fate, Known};
+use crate::verdict::{ExecutionOutcome, Known};
 use crate::vote::{Evidence, Vote};
 
 impl Transaction {
@@ -185,12 +185,12 @@ impl Transaction {
             }
         };
         let decided = state.and_then(|state| state.evidence());
-        let fate = match state.and_then(|state| state.outcome.as_ref()) {
-            None => Fate::InProgress,
-            Some(BranchOutcome::Committed) => Fate::Committed,
-            Some(BranchOutcome::Aborted | BranchOutcome::Heuristic(_)) => Fate::Unprovable,
+        let execution_outcome = match state.and_then(|state| state.outcome.as_ref()) {
+            None => ExecutionOutcome::InProgress,
+            Some(BranchOutcome::Committed) => ExecutionOutcome::Committed,
+            Some(BranchOutcome::Aborted | BranchOutcome::Heuristic(_)) => ExecutionOutcome::Unprovable,
         };
-        InquiryAnswer::new(known, decided, fate, self.id.incarnation)
+        InquiryAnswer::new(known, decided, execution_outcome, self.id.incarnation)
     }
 
     pub(super) fn answer_inquirers(&mut self, step: &mut Step<'_>) {

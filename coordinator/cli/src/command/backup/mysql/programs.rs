@@ -15,7 +15,7 @@ use tokio::process::{Child, ChildStderr};
 
 use super::super::folder::{self, Entry};
 use super::super::program::{command, printable};
-use super::{Kind, Mysql};
+use super::{Mysql, ServerKind};
 use crate::failure::{Context as _, Failure};
 use crate::output::Output;
 
@@ -37,7 +37,7 @@ const BEFORE_SNAPSHOT: &str = "-- Starting transaction";
 const LINES_MAX: usize = 8;
 
 /// Dropping it ends the program.
-struct Running {
+struct RunningProgram {
     /// Names the program and its database.
     subject: String,
     child: Child,
@@ -45,7 +45,7 @@ struct Running {
     messages: Vec<String>,
 }
 
-impl Running {
+impl RunningProgram {
     fn start(name: &str, database: &Mysql, arguments: &[&str], input: Stdio) -> Result<Self, Failure> {
         let mut program = command(name);
         // On the command line, other users could read the password. The user's own files must not change the login.
@@ -92,7 +92,7 @@ impl Running {
 
 /// A dump that is under way.
 pub(in super::super) struct Dumping {
-    program: Running,
+    program: RunningProgram,
     name: String,
     /// A program of an earlier attempt must not reach this one's file.
     own_folder: TempDir,
@@ -105,11 +105,11 @@ impl Dumping {
         let name = database.name.to_string();
         let file = format!("--result-file={}", folder::file(own_folder.path(), &name).display());
         let (program, more): (_, &[&str]) = match database.kind {
-            Kind::Mariadb => ("mariadb-dump", &[]),
+            ServerKind::Mariadb => ("mariadb-dump", &[]),
             // Otherwise it locks the whole server, and the file loads only into a new server.
-            Kind::Mysql => ("mysqldump", &["--set-gtid-purged=OFF"]),
+            ServerKind::Mysql => ("mysqldump", &["--set-gtid-purged=OFF"]),
         };
-        let mut program = Running::start(
+        let mut program = RunningProgram::start(
             program,
             database,
             &[&DUMP, more, &[&file, "--", database.database()]].concat(),
@@ -142,11 +142,11 @@ impl Mysql {
     /// Runs its client, which stops at the first error.
     async fn run_client(&self, statements: Stdio) -> Result<(), Failure> {
         let client = match self.kind {
-            Kind::Mariadb => "mariadb",
-            Kind::Mysql => "mysql",
+            ServerKind::Mariadb => "mariadb",
+            ServerKind::Mysql => "mysql",
         };
         let arguments = ["--comments", "--skip-reconnect", &format!("--database={}", self.database())];
-        Running::start(client, self, &arguments, statements)?.finish().await.map(drop)
+        RunningProgram::start(client, self, &arguments, statements)?.finish().await.map(drop)
     }
 
     /// Fails if the program that loads a dump is missing, or cannot log in.
@@ -181,15 +181,15 @@ fn connection_options(database: &Mysql) -> Vec<String> {
     }
 
     let tls: &[&str] = match (database.kind, options.get_ssl_mode()) {
-        (Kind::Mariadb, MySqlSslMode::Disabled) => &["--skip-ssl"],
-        (Kind::Mariadb, MySqlSslMode::Preferred | MySqlSslMode::Required) => {
+        (ServerKind::Mariadb, MySqlSslMode::Disabled) => &["--skip-ssl"],
+        (ServerKind::Mariadb, MySqlSslMode::Preferred | MySqlSslMode::Required) => {
             &["--ssl", "--skip-ssl-verify-server-cert"]
         }
-        (Kind::Mariadb, _) => &["--ssl", "--ssl-verify-server-cert"],
-        (Kind::Mysql, MySqlSslMode::Disabled) => &["--ssl-mode=DISABLED", "--get-server-public-key"],
-        (Kind::Mysql, MySqlSslMode::Preferred) => &["--ssl-mode=PREFERRED", "--get-server-public-key"],
-        (Kind::Mysql, MySqlSslMode::Required) => &["--ssl-mode=REQUIRED"],
-        (Kind::Mysql, _) => &["--ssl-mode=VERIFY_IDENTITY"],
+        (ServerKind::Mariadb, _) => &["--ssl", "--ssl-verify-server-cert"],
+        (ServerKind::Mysql, MySqlSslMode::Disabled) => &["--ssl-mode=DISABLED", "--get-server-public-key"],
+        (ServerKind::Mysql, MySqlSslMode::Preferred) => &["--ssl-mode=PREFERRED", "--get-server-public-key"],
+        (ServerKind::Mysql, MySqlSslMode::Required) => &["--ssl-mode=REQUIRED"],
+        (ServerKind::Mysql, _) => &["--ssl-mode=VERIFY_IDENTITY"],
     };
     all.extend(tls.iter().copied().map(String::from));
     all

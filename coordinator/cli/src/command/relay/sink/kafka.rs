@@ -22,7 +22,7 @@ const PATHS: [&str; 5] = [
     "ssl.keystore.location",
 ];
 
-struct Setting<'a> {
+struct Property<'a> {
     line: usize,
     value: &'a str,
 }
@@ -39,7 +39,7 @@ pub(super) fn open(url: &str, settings: &str, timeout: Option<Duration>) -> Resu
     let (brokers, settings) = (brokers.trim_end_matches('/'), parse(settings)?);
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", brokers);
-    for (name, Setting { line, value }) in &settings {
+    for (name, Property { line, value }) in &settings {
         if let Some(reason) = conflict(name, value, brokers, timeout) {
             let cause = format!("line {line} of its settings sets {name}, but {reason}");
             return Err(unusable().cause(cause).next("remove that line from --credentials"));
@@ -58,7 +58,7 @@ pub(super) fn open(url: &str, settings: &str, timeout: Option<Duration>) -> Resu
         };
         match settings.get(&name).filter(|_| kind == RD_KAFKA_CONF_UNKNOWN) {
             // After a typo, the name may contain a password, as in `sasl.password: c2VjcmV0cw==`.
-            Some(Setting { line, .. }) => unusable()
+            Some(Property { line, .. }) => unusable()
                 .cause(format!("line {line} of its settings has a name that librdkafka does not know")),
             None => unusable().cause(problem),
         }
@@ -72,7 +72,7 @@ pub(super) fn named_files(file: &Path) -> Vec<PathBuf> {
     PATHS.into_iter().filter_map(|name| settings.get(name)).map(|setting| setting.value.into()).collect()
 }
 
-fn parse(text: &str) -> Result<BTreeMap<String, Setting<'_>>, Failure> {
+fn parse(text: &str) -> Result<BTreeMap<String, Property<'_>>, Failure> {
     let mut settings = BTreeMap::new();
     let lines = (1..).zip(text.lines().flat_map(|line| line.split('\r')).map(str::trim));
     for (number, line) in lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#')) {
@@ -80,7 +80,7 @@ fn parse(text: &str) -> Result<BTreeMap<String, Setting<'_>>, Failure> {
         let (name, value) = line.split_once('=').ok_or_else(malformed)?;
         // Of two names for one setting, either could win.
         let name = name.trim().replace("metadata.broker.list", "bootstrap.servers");
-        settings.insert(name, Setting { line: number, value: value.trim() });
+        settings.insert(name, Property { line: number, value: value.trim() });
     }
     Ok(settings)
 }

@@ -73,20 +73,20 @@ fn commit(number: u64) -> DecisionRecord {
     }
 }
 
-fn verdict(facts: &Facts<'_>, execution: Option<&str>) -> BranchVerdict {
+fn verdict(facts: &BranchFacts<'_>, execution: Option<&str>) -> BranchVerdict {
     facts.judge(&prepared(execution)).0
 }
 
 #[test]
 fn what_is_open_here_is_judged_by_its_phase() {
-    let judged = |phase| verdict(&Facts::Open(&open(phase, 1, false)), Some("100"));
+    let judged = |phase| verdict(&BranchFacts::Open(&open(phase, 1, false)), Some("100"));
     assert_eq!(judged(Phase::Active), BranchVerdict::Owned);
     assert_eq!(judged(Phase::Preparing), BranchVerdict::Owned);
     assert_eq!(judged(Phase::Deciding), BranchVerdict::Owned);
     assert_eq!(judged(Phase::Committing), BranchVerdict::Commit);
     assert_eq!(judged(Phase::Aborting), BranchVerdict::Abort);
     assert_eq!(
-        verdict(&Facts::Open(&open(Phase::Deciding, 1, true)), Some("100")),
+        verdict(&BranchFacts::Open(&open(Phase::Deciding, 1, true)), Some("100")),
         BranchVerdict::Quarantined
     );
 }
@@ -95,31 +95,31 @@ fn what_is_open_here_is_judged_by_its_phase() {
 fn a_commit_is_of_the_decided_execution_of_the_decided_branch_only() {
     let (record, elsewhere) = (commit(1), commit(2));
     let (here, without) = (open(Phase::Committing, 1, false), open(Phase::Committing, 2, false));
-    for facts in [Facts::Open(&here), Facts::Decided(&record, None)] {
+    for facts in [BranchFacts::Open(&here), BranchFacts::Decided(&record, None)] {
         assert_eq!(verdict(&facts, Some("100")), BranchVerdict::Commit);
         assert_eq!(verdict(&facts, Some("101")), BranchVerdict::Abort);
         assert_eq!(verdict(&facts, None), BranchVerdict::Unknown);
     }
-    for facts in [Facts::Open(&without), Facts::Decided(&elsewhere, None)] {
+    for facts in [BranchFacts::Open(&without), BranchFacts::Decided(&elsewhere, None)] {
         assert_eq!(verdict(&facts, Some("100")), BranchVerdict::Abort);
     }
     let other_owner = TransactionId { incarnation: Incarnation::from_uuid(Uuid::from_u128(8)), ..id() };
     let foreign = DecisionRecord { id: other_owner, ..commit(1) };
-    assert_eq!(verdict(&Facts::Decided(&foreign, None), Some("100")), BranchVerdict::Abort);
+    assert_eq!(verdict(&BranchFacts::Decided(&foreign, None), Some("100")), BranchVerdict::Abort);
 }
 
 #[test]
 fn an_abort_that_stands_is_obeyed() {
     let record = DecisionRecord::abort(id(), AbortReason::new(AbortKind::Deadline, "late"));
     let alive = Owner::Alive { address: "10.0.0.2:7600".to_owned() };
-    let (judged, said) = Facts::Decided(&record, Some(alive)).judge(&prepared(Some("100")));
+    let (judged, said) = BranchFacts::Decided(&record, Some(alive)).judge(&prepared(Some("100")));
     assert_eq!(judged, BranchVerdict::Abort);
     assert!(said.contains("the coordinator at 10.0.0.2:7600 delivers it"), "{said}");
 }
 
 #[test]
 fn without_a_record_the_owner_makes_the_difference() {
-    let judged = |owner| Facts::NoRecord(owner).judge(&prepared(Some("100")));
+    let judged = |owner| BranchFacts::NoRecord(owner).judge(&prepared(Some("100")));
     assert_eq!(judged(Owner::Us).0, BranchVerdict::Abort);
     let (owned, said) = judged(Owner::Alive { address: "10.0.0.2:7600".to_owned() });
     assert_eq!(owned, BranchVerdict::Owned);
@@ -135,19 +135,19 @@ fn without_a_record_the_owner_makes_the_difference() {
 
 #[test]
 fn what_the_log_has_forgotten_or_does_not_say_is_never_an_orphan() {
-    let (forgotten, said) = Facts::Forgotten.judge(&prepared(Some("100")));
+    let (forgotten, said) = BranchFacts::Forgotten.judge(&prepared(Some("100")));
     assert_eq!(forgotten, BranchVerdict::Quarantined);
     assert!(
         said.contains("`pactum tx overrule 00000000000000000000000000000009 --resource bank-a`"),
         "{said}"
     );
     let away = Owner::Unknown { why: "connection refused".to_owned() };
-    for facts in [Facts::Silent(Some("connection refused")), Facts::NoRecord(away)] {
+    for facts in [BranchFacts::Silent(Some("connection refused")), BranchFacts::NoRecord(away)] {
         let (unknown, said) = facts.judge(&prepared(Some("100")));
         assert_eq!(unknown, BranchVerdict::Unknown);
         assert!(said.contains("connection refused"), "{said}");
     }
-    assert_eq!(verdict(&Facts::Silent(None), Some("100")), BranchVerdict::Unknown);
+    assert_eq!(verdict(&BranchFacts::Silent(None), Some("100")), BranchVerdict::Unknown);
 }
 
 #[test]
