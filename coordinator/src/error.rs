@@ -89,10 +89,12 @@ impl ServiceError {
         Self::Shed { what, retry_after: RETRY_AFTER }
     }
 
-    /// The error for a stream that could not be read further. A message that is too large is the peer's fault;
-    /// everything else is the network's.
+    /// The error for a stream that could not be read further. A message that is too large, or is not protobuf,
+    /// is the peer's fault. Everything else is the network's.
     pub(crate) fn from_stream(status: &Status) -> Self {
-        if status.code() == tonic::Code::OutOfRange {
+        // tonic reports prost's error only as text, with the same code as a broken connection.
+        let is_undecodable = status.message().starts_with("failed to decode Protobuf message");
+        if status.code() == tonic::Code::OutOfRange || is_undecodable {
             Self::malformed("message", status.message())
         } else {
             Self::Broken { why: status.message().to_owned() }

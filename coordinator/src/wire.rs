@@ -190,7 +190,10 @@ pub(crate) fn pipeline_calls(
             // What is decoded before an error stays.
             let mut id = CallId::default();
             id.merge(entry).ok();
-            Ok((id.call_id.ok_or_else(|| undecodable("calls", &error))?, Err(undecodable("call", &error))))
+            match id.call_id {
+                0 => Err(undecodable("calls", &error)),
+                call_id => Ok((call_id, Err(undecodable("call", &error)))),
+            }
         }
     };
     match calls {

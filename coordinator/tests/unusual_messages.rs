@@ -110,6 +110,37 @@ async fn who_votes_for_a_branch_that_is_not_part_of_its_transaction_hears_why_no
 }
 
 #[tokio::test]
+async fn a_call_without_a_readable_id_ends_its_stream_and_no_other_call_gets_its_answer() {
+    let node = Node::start().await;
+    for broken in [vec![1 << 3 | 2, 0], vec![1 << 3, 0x80]] {
+        let mut pipeline = calls::Pipeline::open(&node).await;
+        pipeline.send([broken]).await;
+        assert_eq!(pipeline.end().await.code(), tonic::Code::InvalidArgument);
+    }
+    node.end().await;
+}
+
+#[tokio::test]
+async fn a_batch_that_cannot_be_split_is_refused_as_invalid() {
+    let node = Node::start().await;
+    // Field 1 is a number instead of a list of calls.
+    let batch = tokio_stream::once(pactum_proto::batches::CallId { call_id: 1 });
+    let mut client = tonic::client::Grpc::new(node.channel.clone());
+    client.ready().await.unwrap();
+    let path = http::uri::PathAndQuery::from_static("/pactum.v1.TransactionsService/Pipeline");
+    let codec = tonic_prost::ProstCodec::<_, v1::PipelineResponse>::default();
+    let mut down = client.streaming(tonic::Request::new(batch), path, codec).await.unwrap().into_inner();
+    let status = loop {
+        match down.message().await {
+            Ok(batch) => assert!(batch.is_some(), "the stream has ended without an error"),
+            Err(status) => break status,
+        }
+    };
+    assert_eq!(status.code(), tonic::Code::InvalidArgument);
+    node.end().await;
+}
+
+#[tokio::test]
 async fn a_call_that_cannot_be_decoded_is_answered_and_those_beside_it_too() {
     let node = Node::start().await;
     let mut pipeline = calls::Pipeline::open(&node).await;

@@ -5,10 +5,10 @@
 
 use bytes::Bytes;
 
-/// An `AttachRequest` or a `PipelineRequest` whose entries are still encoded.
+/// An `AttachRequest`, an `AttachResponse` or a `PipelineRequest` whose entries are still encoded.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Entries {
-    /// Each is a `ParticipantMessage`, or a `PipelineCall`.
+    /// Each is a `ParticipantMessage`, a `CoordinatorMessage` or a `PipelineCall`.
     #[prost(bytes = "bytes", repeated, tag = "1")]
     pub entries: Vec<Bytes>,
 }
@@ -16,9 +16,9 @@ pub struct Entries {
 /// The id of a `PipelineCall`. A call can be answered even if nothing else of it can be decoded.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct CallId {
-    /// The number by which the answer refers to the call.
-    #[prost(uint64, optional, tag = "1")]
-    pub call_id: Option<u64>,
+    /// The number by which the answer refers to the call. It stays 0 if it cannot be decoded.
+    #[prost(uint64, tag = "1")]
+    pub call_id: u64,
 }
 
 #[allow(

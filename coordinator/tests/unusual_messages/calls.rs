@@ -42,6 +42,15 @@ impl Pipeline {
         }
     }
 
+    pub(super) async fn end(&mut self) -> tonic::Status {
+        loop {
+            match soon("the end of the stream", self.down.message()).await {
+                Ok(batch) => assert_eq!(batch.expect("the stream ends with an error").answers, []),
+                Err(status) => return status,
+            }
+        }
+    }
+
     async fn ask(&mut self, call: Call) -> Answer {
         let call = v1::PipelineCall { call_id: 5, call: Some(call) };
         self.send([call.encode_to_vec()]).await;

@@ -11,7 +11,7 @@ use sqlx::{MySql, MySqlConnection};
 use super::sql::{Identifier, READ_ONLY, Splice, Sql, column, count, is_lost, is_on, number, send};
 use crate::participant::resource::HookError;
 use crate::sql::connections;
-use crate::sql::errors::describe;
+use crate::sql::errors::unsettled;
 
 pub(super) type Connections = connections::Connections<MysqlSetup>;
 pub(super) type Control = connections::Control<MysqlSetup>;
@@ -114,7 +114,7 @@ impl connections::SessionSetup for MysqlSetup {
     }
 
     fn no_connection(&self, error: &sqlx::Error, _options: &MySqlConnectOptions) -> HookError {
-        HookError::new(format!("no connection to the database: {}", describe(error)))
+        unsettled("no connection to the database", error)
     }
 
     fn is_lost(error: &sqlx::Error) -> bool {

@@ -36,8 +36,9 @@ pub enum BranchError {
 }
 
 impl BranchError {
+    /// `problem` may end with a SQLSTATE, as [`describe`] writes it.
     pub(crate) fn no_connection(problem: &str) -> Self {
-        Self::NoConnection(AbortReason::new(AbortKind::LocalFailure, problem))
+        Self::NoConnection(pactum_core::spelling::read_reason(AbortKind::LocalFailure, problem))
     }
 
     pub(crate) fn not_begun(problem: &str) -> Self {

@@ -14,17 +14,20 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
 use http::header::{AUTHORIZATION, HeaderValue};
+use http::uri::PathAndQuery;
 use pactum_guards::last_branch::LastBranches;
+use pactum_proto::batches::Entries;
 use pactum_proto::headers::RELEASES_HEADER;
 use pactum_proto::v1;
-use pactum_proto::v1::participants_service_client::ParticipantsServiceClient;
 use pactum_proto::v1::transactions_service_client::TransactionsServiceClient;
 use pactum_proto::values::{CoordinatorMessage, ParticipantMessage};
+use prost::Message as _;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::body::Body;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
+use tonic_prost::ProstCodec;
 use tower_service::Service;
 
 use crate::error::BoxError;
@@ -93,6 +96,12 @@ pub(crate) enum Connection {
     Here(Calls),
 }
 
+/// Decodes each entry by itself. One that cannot be decoded becomes a message of no kind, which the participant refuses.
+fn split(Entries { entries }: Entries) -> Vec<CoordinatorMessage> {
+    let decode = |entry| v1::CoordinatorMessage::decode(entry).unwrap_or_default();
+    entries.into_iter().map(|entry| CoordinatorMessage::Other(Box::new(decode(entry)))).collect()
+}
+
 impl Connection {
     /// Opens the stream of a participant.
     pub(crate) async fn attach(
@@ -105,10 +114,11 @@ impl Connection {
 
         let requests = ReceiverStream::new(requests)
             .map(|batch| v1::AttachRequest { messages: batch.into_iter().map(Into::into).collect() });
-        let split = |batch: v1::AttachResponse| {
-            batch.messages.into_iter().map(|message| CoordinatorMessage::Other(Box::new(message))).collect()
-        };
-        let response = ParticipantsServiceClient::new(self.clone()).attach(requests).await?;
+        // The generated client would decode a batch as a whole.
+        let mut client = tonic::client::Grpc::new(self.clone());
+        client.ready().await.map_err(Status::from_error)?;
+        let path = PathAndQuery::from_static("/pactum.v1.ParticipantsService/Attach");
+        let response = client.streaming(Request::new(requests), path, ProstCodec::default()).await?;
         Ok(response.map(|batches| batches.map_ok(split).boxed()))
     }
 
@@ -152,5 +162,19 @@ impl Service<http::Request<Body>> for Connection {
             }
             Self::Here(calls) => calls.services.call(request),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_that_cannot_be_decoded_spares_those_beside_it() {
+        let good = v1::CoordinatorMessage::from(CoordinatorMessage::Enlisted(7));
+        let entries = [good.encode_to_vec(), vec![0xff], good.encode_to_vec()].map(Into::into).into();
+        let read: Vec<v1::CoordinatorMessage> =
+            split(Entries { entries }).into_iter().map(Into::into).collect();
+        assert_eq!(read, [good.clone(), v1::CoordinatorMessage::default(), good]);
     }
 }

@@ -49,6 +49,10 @@ pub fn read_reason(kind: AbortKind, message: &str) -> AbortReason {
 
 /// The reason of a peer that has stated the cause in a field. Its message gets the words for that cause, unless it has them.
 pub fn stated_reason(kind: AbortKind, cause: AbortCause<'_>, message: &str) -> AbortReason {
+    // Without a SQLSTATE, only the kind of a no vote says that the message may quote a row.
+    if matches!(cause, AbortCause::Statement { sqlstate, .. } if !is_sqlstate(sqlstate)) {
+        return AbortReason::new(AbortKind::VotedNo, message);
+    }
     let kind = if cause.kinds().contains(&kind) { kind } else { cause.kinds()[0] };
     let (before, after) = words_around(cause);
     let text = match message.strip_prefix(before).and_then(|rest| rest.strip_suffix(&after)) {

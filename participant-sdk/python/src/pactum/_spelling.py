@@ -123,7 +123,10 @@ def write_reason(kind: types.AbortKind, text: str, sqlstate: str | None) -> type
 
 def is_outage(reason: types.AbortReason) -> bool:
     """Whether a part is down. The message names it."""
-    return reason.cause == types.ABORT_CAUSE_OUTAGE
+    if reason.cause:
+        return reason.cause == types.ABORT_CAUSE_OUTAGE
+    # A coordinator of the last release states no cause, and sends the words of a stored record.
+    return reason.kind == types.ABORT_KIND_NOT_ATTACHED and reason.message.startswith("outage: ")
 
 
 def is_lone_commit(reason: types.AbortReason) -> bool:

@@ -17,7 +17,7 @@ use crate::postgres::declared::session_state;
 use crate::postgres::owned;
 use crate::postgres::owned::statements::Facts;
 use crate::sql::connections;
-use crate::sql::errors::describe;
+use crate::sql::errors::{describe, unsettled};
 
 pub(crate) type Connections = connections::Connections<PostgresSetup>;
 pub(crate) type Control = connections::Control<PostgresSetup>;
@@ -203,10 +203,10 @@ impl connections::SessionSetup for PostgresSetup {
         }
         let refused = matches!(code(error).as_deref(), Some("42501" | "22023"));
         let SessionPurpose::PhaseTwo { owner: Some(owner) } = &self.task else {
-            return HookError::new(format!("no connection to the database: {}", describe(error)));
+            return unsettled("no connection to the database", error);
         };
         if !refused {
-            return HookError::new(format!("no connection to the database: {}", describe(error)));
+            return unsettled("no connection to the database", error);
         }
         let login = Identifier::new(options.get_username());
         HookError::new(format!(
