@@ -5,7 +5,7 @@
 //! (law 8).
 //!
 //! ```text
-//!  operator ─▶ Examiner ──Examine(call)──▶ outbox of a session ─▶ participant
+//!  operator ─▶ Examiner ──Examine(call)──▶ send queue of a session ─▶ participant
 //!                  ▲                                                  │
 //!                  └──── Calls: who waits ◀── session ◀──Examined(call)┘
 //! ```

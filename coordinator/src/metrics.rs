@@ -139,7 +139,7 @@ impl Shed {
     }
 }
 
-/// What happened to a message that a stream's outbox did not take.
+/// What happened to a message that a stream's send queue did not take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reject {
     /// It is sent later, when the participant has read more.

@@ -29,7 +29,7 @@ pub enum Step {
         /// How many unfinished commits it had left.
         commits: usize,
     },
-    /// Prepare was put into a session's outbox.
+    /// Prepare was put into a session's send queue.
     PrepareSent {
         /// The transaction.
         gid: Gid,
@@ -62,7 +62,7 @@ pub enum Step {
         /// The transaction.
         gid: Gid,
     },
-    /// Commit or Abort was put into a session's outbox.
+    /// Commit or Abort was put into a session's send queue.
     DecisionSent {
         /// The transaction.
         gid: Gid,

@@ -47,7 +47,7 @@ use watch::Watch;
 
 /// Keeps our incarnation alive in the log, and ends those that have lapsed.
 pub(crate) struct Keeper {
-    pub(crate) journal: LogClient,
+    pub(crate) log_client: LogClient,
     pub(crate) shards: Arc<Shards>,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) observer: Observer,
@@ -118,8 +118,8 @@ impl Keeper {
 
     /// Starts an incarnation in the log, and reads the others. If only the reading fails, the new one lapses unused.
     async fn start(&self) -> Result<(Incarnation, LogView), DecisionLogError> {
-        let incarnation = self.journal.log.start_incarnation(&self.address).await?;
-        let view = self.journal.log.heartbeat(incarnation).await?;
+        let incarnation = self.log_client.log.start_incarnation(&self.address).await?;
+        let view = self.log_client.log.heartbeat(incarnation).await?;
         Ok((incarnation, view))
     }
 
@@ -127,7 +127,7 @@ impl Keeper {
     async fn keep(&self, own: Incarnation, watch: &mut Watch) {
         let mut beats = interval(self.heartbeat);
         beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut writer = self.journal.writer.available();
+        let mut writer = self.log_client.writer.available();
         let (mut floor, mut problem) = (Gid::NIL, None);
         loop {
             self.next_beat(&mut beats, &mut writer, problem.as_deref()).await;
@@ -182,7 +182,7 @@ impl Keeper {
     /// Sends one heartbeat, or returns why it failed. One that takes longer than a lease has failed.
     async fn beat(&self, own: Incarnation) -> Result<LogView, String> {
         self.lifecycle.outages.log_asked();
-        match timeout(self.lease, self.journal.log.heartbeat(own)).await {
+        match timeout(self.lease, self.log_client.log.heartbeat(own)).await {
             Ok(Ok(view)) => self.check_history(own, &view).await.map(|()| view),
             Ok(Err(error)) => Err(chain(&error)),
             Err(_elapsed) => Err("it did not take our heartbeat in time".to_owned()),
@@ -196,7 +196,7 @@ impl Keeper {
             return Ok(());
         }
         let why = "it lacks a heartbeat that it had acknowledged";
-        self.journal.log.doubt_all(why).await.map_err(|error| chain(&error))?;
+        self.log_client.log.doubt_all(why).await.map_err(|error| chain(&error))?;
         Err(why.to_owned())
     }
 
@@ -233,13 +233,13 @@ impl Keeper {
     async fn end_lapsed(&self, own: Incarnation, view: &LogView, watch: &mut Watch) -> BTreeSet<Incarnation> {
         let mut live: BTreeSet<Incarnation> = view.incarnations.iter().map(|seen| seen.incarnation).collect();
         live.insert(own);
-        let lapsed: Vec<Incarnation> = match self.journal.log.kind() {
+        let lapsed: Vec<Incarnation> = match self.log_client.log.kind() {
             // Only one process can use the file, so all other incarnations have ended.
             "sqlite" => live.iter().copied().filter(|other| *other != own).collect(),
             _ => watch.observe(own, view, Instant::now()),
         };
         for incarnation in lapsed.iter().copied() {
-            match self.journal.log.end_incarnation(incarnation).await {
+            match self.log_client.log.end_incarnation(incarnation).await {
                 Ok(()) => {
                     tracing::info!(%incarnation, "incarnation ended: its heartbeat had stopped");
                     self.metrics.took_over();
@@ -266,7 +266,7 @@ impl Keeper {
     /// to write, too.
     fn log_availability(&self, problem: Option<&str>) {
         // A writer that is still starting, or was shut down, says nothing about the log.
-        let writer = &self.journal.writer;
+        let writer = &self.log_client.writer;
         let of_writer = || {
             let is_in_trouble = !*writer.available().borrow() && !writer.is_closed();
             is_in_trouble.then(|| writer.last_error()).flatten()

@@ -146,7 +146,7 @@ impl Sessions {
     pub(crate) fn to_ask(&self, resource: &ResourceName, first: Option<InstanceId>) -> Vec<Arc<Session>> {
         let may_know = |session: &&Arc<Session>| {
             let may_end = first.is_none_or(|first| self.may_end_for(session, first, resource));
-            !session.outbox.is_closed() && may_end
+            !session.send_queue.is_closed() && may_end
         };
         let mut open: Vec<Arc<Session>> = self.of_resource(resource).filter(may_know).cloned().collect();
         // The sort is stable, so the others stay in the order in which they attached.
@@ -245,7 +245,7 @@ impl Sessions {
     /// The open sessions from `place` on, wrapping around.
     fn open_from(sessions: &[Arc<Session>], place: usize) -> impl Iterator<Item = &Session> + Clone {
         let (before, after) = sessions.split_at(place % sessions.len().max(1));
-        after.iter().chain(before).filter(|session| !session.outbox.is_closed()).map(Arc::as_ref)
+        after.iter().chain(before).filter(|session| !session.send_queue.is_closed()).map(Arc::as_ref)
     }
 
     /// All sessions.

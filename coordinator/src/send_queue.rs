@@ -1,6 +1,6 @@
 //! A bounded queue of messages for one stream's peer. Each wake-up sends all that waits as one message.
 //!
-//! Shards push without waiting, so a slow reader delays only itself. When its outbox is full, the outbox is closed, its
+//! Shards push without waiting, so a slow reader delays only itself. When its send queue is full, the send queue is closed, its
 //! messages are dropped, and the stream ends with that reason. The protocol handles this like any lost message.
 
 use std::collections::VecDeque;
@@ -26,7 +26,7 @@ pub(crate) trait Measured {
     fn bytes(&self) -> usize;
 }
 
-/// The limits of an outbox.
+/// The limits of a send queue.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SendQueueLimits {
     /// Messages.
@@ -49,7 +49,7 @@ impl<M> Clone for SendQueue<M> {
 impl<M> fmt::Debug for SendQueue<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let queue = self.shared.lock();
-        write!(f, "Outbox({} messages, {} bytes)", queue.messages.len(), queue.bytes)
+        write!(f, "SendQueue({} messages, {} bytes)", queue.messages.len(), queue.bytes)
     }
 }
 
@@ -82,7 +82,7 @@ impl<M> Shared<M> {
 /// Why a message was not taken. No part of it will be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NotTaken {
-    /// The reader is too slow; the outbox is closed now.
+    /// The reader is too slow; the send queue is closed now.
     Full,
     /// It was closed already.
     Closed,
@@ -91,7 +91,7 @@ pub(crate) enum NotTaken {
 }
 
 impl<M: Measured> SendQueue<M> {
-    /// An empty outbox, and its reader.
+    /// An empty send queue, and its reader.
     pub(crate) fn new(limits: SendQueueLimits) -> (Self, Drain<M>) {
         let queue = Queue { messages: VecDeque::new(), bytes: 0, state: QueueState::Open };
         let shared = Arc::new(Shared { queue: Mutex::new(queue), reader: AtomicWaker::new(), limits });
@@ -110,7 +110,7 @@ impl<M: Measured> SendQueue<M> {
     /// messages.
     ///
     /// # Errors
-    /// Not taken. After [`NotTaken::Later`] the outbox is unchanged.
+    /// Not taken. After [`NotTaken::Later`] the send queue is unchanged.
     pub(crate) fn push_below(&self, message: M, messages: usize) -> Result<(), NotTaken> {
         self.take(message, Some(messages))
     }
@@ -224,9 +224,9 @@ mod tests {
 
     #[test]
     fn what_waits_goes_out_in_one_batch() {
-        let (outbox, mut drain) = SendQueue::new(LIMITS);
+        let (send_queue, mut drain) = SendQueue::new(LIMITS);
         for message in [1, 2, 3] {
-            outbox.push(message).unwrap();
+            send_queue.push(message).unwrap();
         }
         assert_eq!(drain.next().now_or_never().unwrap().unwrap().unwrap(), [1, 2, 3]);
         assert!(drain.next().now_or_never().is_none(), "nothing more, and open");
@@ -234,49 +234,49 @@ mod tests {
 
     #[test]
     fn a_batch_is_bounded_in_bytes() {
-        let (outbox, mut drain) = SendQueue::new(LIMITS);
+        let (send_queue, mut drain) = SendQueue::new(LIMITS);
         for _ in 0..3 {
-            outbox.push(600 * 1024).unwrap();
+            send_queue.push(600 * 1024).unwrap();
         }
         assert_eq!(drain.next().now_or_never().unwrap().unwrap().unwrap().len(), 1);
     }
 
     #[test]
     fn a_reader_that_is_too_slow_is_cut_off() {
-        let (outbox, mut drain) = SendQueue::new(LIMITS);
+        let (send_queue, mut drain) = SendQueue::new(LIMITS);
         for message in [1, 2, 3] {
-            outbox.push(message).unwrap();
+            send_queue.push(message).unwrap();
         }
-        assert_eq!(outbox.push(4), Err(NotTaken::Full));
-        assert_eq!(outbox.push(5), Err(NotTaken::Closed));
+        assert_eq!(send_queue.push(4), Err(NotTaken::Full));
+        assert_eq!(send_queue.push(5), Err(NotTaken::Closed));
         assert!(matches!(drain.next().now_or_never(), Some(Some(Err(ServiceError::TooSlow)))));
         assert!(matches!(drain.next().now_or_never(), Some(None)));
     }
 
     #[test]
     fn what_can_wait_is_not_taken_and_spoils_nothing() {
-        let (outbox, mut drain) = SendQueue::new(LIMITS);
-        outbox.push_below(1, 2).unwrap();
-        outbox.push_below(2, 2).unwrap();
-        assert_eq!(outbox.push_below(3, 2), Err(NotTaken::Later));
-        outbox.push(4).unwrap();
+        let (send_queue, mut drain) = SendQueue::new(LIMITS);
+        send_queue.push_below(1, 2).unwrap();
+        send_queue.push_below(2, 2).unwrap();
+        assert_eq!(send_queue.push_below(3, 2), Err(NotTaken::Later));
+        send_queue.push(4).unwrap();
         assert_eq!(drain.next().now_or_never().unwrap().unwrap().unwrap(), [1, 2, 4]);
-        outbox.push_below(3, 2).unwrap();
+        send_queue.push_below(3, 2).unwrap();
     }
 
     #[test]
     fn what_waited_is_sent_before_a_close() {
-        let (outbox, mut drain) = SendQueue::new(LIMITS);
-        outbox.push(1).unwrap();
-        outbox.close(Some(ServiceError::Draining));
+        let (send_queue, mut drain) = SendQueue::new(LIMITS);
+        send_queue.push(1).unwrap();
+        send_queue.close(Some(ServiceError::Draining));
         assert_eq!(drain.next().now_or_never().unwrap().unwrap().unwrap(), [1]);
         assert!(matches!(drain.next().now_or_never(), Some(Some(Err(ServiceError::Draining)))));
     }
 
     #[test]
     fn nothing_is_taken_when_nobody_reads() {
-        let (outbox, drain) = SendQueue::new(LIMITS);
+        let (send_queue, drain) = SendQueue::new(LIMITS);
         drop(drain);
-        assert_eq!(outbox.push(1), Err(NotTaken::Closed));
+        assert_eq!(send_queue.push(1), Err(NotTaken::Closed));
     }
 }

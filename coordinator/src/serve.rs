@@ -263,15 +263,15 @@ impl Coordinator {
         let tls = follow_files(&config, tls, identities.as_ref(), &metrics, &tasks);
         let writer = LogWriter::start_measured(Arc::clone(&log), writer_config, metrics.log_meter());
         let finisher = Finisher::start(Arc::clone(&log), FinisherConfig::default());
-        let journal = LogClient::start(Arc::clone(&log), writer, finisher, &tasks);
+        let log_client = LogClient::start(Arc::clone(&log), writer, finisher, &tasks);
         let has_admin = admin.is_some();
-        let shards = start_shards(&config, &journal, &registry, &lifecycle, &tasks, &metrics, has_admin);
+        let shards = start_shards(&config, &log_client, &registry, &lifecycle, &tasks, &metrics, has_admin);
         let examiner = Examiner::new(Arc::clone(&registry), config.examine_timeout);
         let (latest, history) = (Latest::default(), History::default());
         tasks.spawn(history.clone().follow(metrics.clone()));
-        let readers = Readers::new(&journal.log, &lifecycle, &metrics, &tasks);
+        let readers = Readers::new(&log_client.log, &lifecycle, &metrics, &tasks);
         let parts = Parts {
-            journal,
+            log_client,
             shards,
             registry,
             lifecycle,
@@ -287,7 +287,7 @@ impl Coordinator {
         let (membership, members) = tokio::sync::watch::channel(None);
         let address = public.as_ref().map(|_| advertised(&config, addresses.public));
         let keeper = Keeper {
-            journal: parts.journal.clone(),
+            log_client: parts.log_client.clone(),
             shards: Arc::clone(&parts.shards),
             lifecycle: Arc::clone(&parts.lifecycle),
             observer: config.observer.clone(),
@@ -299,7 +299,7 @@ impl Coordinator {
             membership,
         };
         let takeover = Takeover {
-            journal: parts.journal.clone(),
+            log_client: parts.log_client.clone(),
             shards: Arc::clone(&parts.shards),
             registry: Arc::clone(&parts.registry),
             lifecycle: Arc::clone(&parts.lifecycle),
@@ -339,7 +339,7 @@ impl Coordinator {
             let server = Server { tasks: &reporting, ..server };
             addresses.serve_operators(&server, socket, gate, operators.clone(), others)?;
         }
-        let log = parts.journal.log.kind();
+        let log = parts.log_client.log.kind();
         let shown = |address: SocketAddr| (address.port() != 0).then(|| tracing::field::display(address));
         tracing::info!(
             public = shown(addresses.public),
@@ -462,16 +462,16 @@ impl Coordinator {
             session.end(ServiceError::Draining);
         }
         self.ports.let_go();
-        let Parts { journal, .. } = &self.parts;
+        let Parts { log_client, .. } = &self.parts;
         let left = hard.saturating_duration_since(Instant::now());
-        journal.writer.shut_down(left / 2).await;
+        log_client.writer.shut_down(left / 2).await;
         let farewell = async {
-            if let Err(error) = journal.finisher.shut_down().await {
+            if let Err(error) = log_client.finisher.shut_down().await {
                 tracing::warn!(error = %chain(&error), "the last end records were not written");
             }
             self.operators.remove_own_note().await;
             let Some(incarnation) = self.parts.lifecycle.own() else { return };
-            if let Err(error) = journal.log.end_incarnation(incarnation).await {
+            if let Err(error) = log_client.log.end_incarnation(incarnation).await {
                 tracing::warn!(error = %chain(&error), "other coordinators must wait until our lease expires");
             }
         };

@@ -5,8 +5,8 @@
 //!
 //! ```text
 //!  answers of the log ─▶ own queue ───┐
-//!  votes, ends ───────▶ bounded queue ┤           ┌─▶ journal (log)
-//!  calls ─────────────▶ bounded queue ┼─▶ core ───┼─▶ sessions' outboxes
+//!  votes, ends ───────▶ bounded queue ┤           ┌─▶ log client
+//!  calls ─────────────▶ bounded queue ┼─▶ core ───┼─▶ sessions' send queues
 //!  the clock ─────────────────────────┘           └─▶ answers
 //! ```
 //!
@@ -41,7 +41,7 @@ use pactum_guards::last_branch::LastBranches;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
-use self::log_client::ShardJournal;
+use self::log_client::ShardLogClient;
 use self::reply::Waiting;
 use crate::decision_log::HeuristicRecord;
 use crate::error::ServiceError;
@@ -85,7 +85,7 @@ pub(crate) struct Shard {
     /// Calls of applications, which may open transactions.
     pub(crate) calls: mpsc::Receiver<Input>,
     pub(crate) answers: mpsc::UnboundedReceiver<Event>,
-    pub(crate) journal: ShardJournal,
+    pub(crate) log_client: ShardLogClient,
     pub(crate) registry: Arc<Registry>,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) outages: watch::Receiver<Outages>,
@@ -103,7 +103,7 @@ pub(crate) struct Shard {
     pub(crate) origin: Instant,
     pub(crate) waiting: HashMap<RequestId, Waiting, RandomState>,
     pub(crate) own: Option<Incarnation>,
-    /// Decisions that wait for room in an outbox.
+    /// Decisions that wait for room in a send queue.
     pub(crate) backlog: Backlog,
     /// Who works on which decision.
     pub(crate) holders: Holders,
@@ -140,7 +140,7 @@ impl Shard {
                 count = self.answers.recv_many(&mut answers, BATCH_MAX) => count > 0,
                 count = self.inputs.recv_many(&mut inputs, BATCH_MAX) => count > 0,
                 count = self.calls.recv_many(&mut calls, BATCH_MAX) => count > 0,
-                () = self.journal.room(), if self.journal.is_waiting() => true,
+                () = self.log_client.room(), if self.log_client.is_waiting() => true,
                 Ok(()) = self.outages.changed() => {
                     self.outages.mark_changed();
                     true
@@ -198,7 +198,7 @@ impl Shard {
 
     /// Handles an event from the log or from recovery.
     fn answered(&mut self, event: Event, now: Timestamp) {
-        self.journal.answered(&event, &mut self.core);
+        self.log_client.answered(&event, &mut self.core);
         if let Event::IncarnationStarted { incarnation } = &event {
             self.own = Some(*incarnation);
         } else if matches!(event, Event::IncarnationEnded) {
@@ -273,8 +273,8 @@ impl Shard {
                 inputs,
                 calls,
                 voting: self.progress.voting(),
-                unanswered: self.journal.unanswered(),
-                answered: self.journal.proposals_answered(),
+                unanswered: self.log_client.unanswered(),
+                answered: self.log_client.proposals_answered(),
                 quickest: self.progress.quickest_commit(),
                 held_back: self.gauge.is_held_back(),
             },
@@ -383,17 +383,17 @@ impl Shard {
                 Command::Propose { record } => {
                     let (gid, decision) = (record.id.gid, record.decision);
                     self.observer.report(Step::DecisionHandedOver { gid, decision });
-                    self.journal.propose(record, self.own);
+                    self.log_client.propose(record, self.own);
                 }
                 Command::LookUp { id, request } => {
-                    self.journal.look_up(id, request, self.core.needs_proof(request));
+                    self.log_client.look_up(id, request, self.core.needs_proof(request));
                 }
                 Command::Reply { request, answer } => self.reply(request, answer),
                 Command::RecordUndecided { id, branches, details, age } => {
                     tracing::info!(gid = %id.gid, ?age, "still undecided");
-                    self.journal.undecided(id, branches, &details, age);
+                    self.log_client.undecided(id, branches, &details, age);
                 }
-                Command::ForgetUndecided { gid } => self.journal.forget_undecided(gid),
+                Command::ForgetUndecided { gid } => self.log_client.forget_undecided(gid),
                 Command::Opened { .. } => {}
                 Command::Ended { id, .. } => {
                     self.owners.ended(id.gid);
@@ -403,13 +403,13 @@ impl Shard {
                     }
                 }
                 Command::RecordFinished { id } => {
-                    self.journal.finished(id);
+                    self.log_client.finished(id);
                     self.observer.report(Step::EndRecorded { gid: id.gid });
                 }
                 Command::RecordHeuristic { id, branch, outcome } => {
                     let record = HeuristicRecord { id, branch, outcome };
                     record.report();
-                    self.journal.heuristic(record);
+                    self.log_client.heuristic(record);
                 }
                 Command::LeaveToInquiry { id, branch } => {
                     registry.left_prepared.note(&branch.resource, (id.gid, branch.id));
@@ -444,7 +444,7 @@ impl Shard {
         }
         drop(sessions);
         self.holders.tidy(|gid| self.core.is_open(gid), now);
-        self.journal.hand_over();
+        self.log_client.hand_over();
     }
 
     /// Whether to skip an order that only repeats a recent message because everything is slow. A stream loses nothing,
@@ -463,7 +463,7 @@ impl Shard {
         self.admission.is_behind() && is_sent && (2..=PUT_OFF_MAX).contains(attempt)
     }
 
-    /// Sends a decision, or keeps it until the participant's outbox has room. If no instance is attached, the order is
+    /// Sends a decision, or keeps it until the participant's send queue has room. If no instance is attached, the order is
     /// dropped, since the core repeats it.
     fn deliver(&mut self, mut order: Order, sessions: &Sessions, now: Timestamp) {
         order.to = self.holders.choose(&order, sessions, now);

@@ -50,7 +50,7 @@
 //! ```
 //!
 //! Invariants:
-//! * Every repetition of a commit sends the same gid and the same branches. `ask.rs` says why that is enough.
+//! * Every repetition of a commit sends the same gid and the same branches. `client/ask.rs` says why that is enough.
 //! * An unknown outcome is an error of its own and never guessed (law 5).
 //! * Commit names the branches that calls reported. It never commits an incomplete list (law 9).
 //!

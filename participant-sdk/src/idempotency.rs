@@ -16,7 +16,7 @@
 //! # }
 //! ```
 //!
-//! All rules are in the SQL functions of `tables/idempotency.sql`, which other languages call too. `docs/guides/idempotency.md` describes them.
+//! All rules are in the SQL functions of `idempotency/install.sql`, which other languages call too. `docs/guides/idempotency.md` describes them.
 
 mod error;
 mod exact;

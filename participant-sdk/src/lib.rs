@@ -86,7 +86,7 @@
 //!
 //! # Where to look
 //!
-//! * [`resource`] has MySQL and MariaDB (with the feature `mysql`), [drivers](sql::postgres::driver) other than sqlx, and
+//! * [`resource`] has MySQL and MariaDB (with the feature `mysql`), [drivers](resource::postgres::driver) other than sqlx, and
 //!   the four hooks of a [`Store`] of your own.
 //! * [`testing`] has a Pactum for the tests of your service.
 //! * The feature `outbox` adds messages and idempotency keys, and `journal` adds remote systems such as a payment provider.

@@ -20,7 +20,7 @@
 //! # }
 //! ```
 //!
-//! All checks and locks are in the SQL functions of `outbox.sql`, which clients in other languages call too.
+//! All checks and locks are in the SQL functions of `outbox/install.sql`, which clients in other languages call too.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};

@@ -2,7 +2,7 @@
 //! gateway. None of it is part of the SDK's interface.
 //!
 //! Such a session goes on after its COMMIT, so its branch cannot wait for Prepare. It is prepared at that COMMIT, and is
-//! *open, yet prepared* (`docs/evidence/failures.md`, C12). That is no vote: `early_votes.rs` keeps the result until a hook takes it.
+//! *open, yet prepared* (`docs/evidence/failures.md`, C12). That is no vote: `sql/early_votes.rs` keeps the result until a hook takes it.
 //!
 //! ```text
 //!  join ─▶ open ── prepare ─▶ prepared ── the prepare hook ─▶ yes

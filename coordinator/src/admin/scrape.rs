@@ -29,7 +29,7 @@ use crate::shard::log_client::LogClient;
 #[derive(Clone)]
 pub(crate) struct Monitoring {
     pub(crate) metrics: Metrics,
-    pub(crate) journal: LogClient,
+    pub(crate) log_client: LogClient,
     pub(crate) shards: Arc<Shards>,
     pub(crate) registry: Arc<Registry>,
     pub(crate) lifecycle: Arc<Lifecycle>,
@@ -248,7 +248,7 @@ impl Monitoring {
         page.gauge(
             "pactum_log_queue_rows",
             "Decisions that wait for the log writer.",
-            gauge_of(self.journal.writer.waiting()),
+            gauge_of(self.log_client.writer.waiting()),
         )?;
         let facts = self.lifecycle.log_facts();
         let (required, confirmed) =
@@ -268,7 +268,7 @@ impl Monitoring {
             "Incarnations in doubt since the log went back in time: they wait for an operator.",
             to_float(facts.doubted),
         )?;
-        let servers = self.journal.log.servers();
+        let servers = self.log_client.log.servers();
         page.gauges(
             "pactum_log_server_up",
             "Whether a server of the log answers this coordinator and takes its writes, if the log is kept on several.",
@@ -417,7 +417,7 @@ impl Monitoring {
                 .problems()
                 .map(|(file, problem)| ([("file", file)], flag(problem.is_some()))),
         )?;
-        let log = self.journal.log.kind();
+        let log = self.log_client.log.kind();
         page.gauges(
             "pactum_build_info",
             "Always 1; which version runs, over which kind of log.",

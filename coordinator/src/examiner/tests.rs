@@ -56,8 +56,8 @@ struct Peer {
 impl Peer {
     async fn attach(registry: &Registry, number: u8) -> Self {
         let limits = SendQueueLimits { messages_max: 16, bytes_max: 1024 * 1024 };
-        let (outbox, messages) = SendQueue::new(limits);
-        let session = Session::scripted(instance(number), &[&bank()], outbox);
+        let (send_queue, messages) = SendQueue::new(limits);
+        let session = Session::scripted(instance(number), &[&bank()], send_queue);
         registry.attach(&session).await.unwrap();
         Self { session, messages }
     }
@@ -243,7 +243,7 @@ async fn an_overrule_that_reaches_nobody_has_not_happened() {
     let nobody = OverruleError::NotSent(Silent::NotAttached);
     assert_eq!(soon(overrule(&examiner)).await.unwrap(), Err(nobody.clone()));
     let closed = Peer::attach(&registry, 7).await;
-    closed.session.outbox.close(None);
+    closed.session.send_queue.close(None);
     assert_eq!(soon(overrule(&examiner)).await.unwrap(), Err(nobody));
 }
 
@@ -317,6 +317,6 @@ async fn something_new_goes_to_one_that_drains_only_where_there_is_no_other() {
     assert_eq!(chosen(), [first, second, first, second]);
     one.session.says_draining(false);
     assert_eq!(chosen(), [first; 4]);
-    one.session.outbox.close(None);
+    one.session.send_queue.close(None);
     assert_eq!(chosen(), [second; 4], "one that drains, rather than one whose stream has ended");
 }

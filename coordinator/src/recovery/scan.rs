@@ -48,7 +48,7 @@ const LOOK_PART: u32 = 20;
 /// The progress of reading unrecovered incarnations.
 #[derive(Debug)]
 pub(super) struct Scan {
-    journal: LogClient,
+    log_client: LogClient,
     shards: Arc<Shards>,
     registry: Arc<Registry>,
     lifecycle: Arc<Lifecycle>,
@@ -85,7 +85,7 @@ struct ScanPosition {
 impl Scan {
     pub(super) fn new(takeover: &Takeover) -> Self {
         Self {
-            journal: takeover.journal.clone(),
+            log_client: takeover.log_client.clone(),
             shards: Arc::clone(&takeover.shards),
             registry: Arc::clone(&takeover.registry),
             lifecycle: Arc::clone(&takeover.lifecycle),
@@ -123,7 +123,7 @@ impl Scan {
         changed: &(impl Fn() -> bool + Sync),
     ) -> Result<(), DecisionLogError> {
         self.begin(now);
-        let unrecovered = self.journal.log.unrecovered_incarnations().await?;
+        let unrecovered = self.log_client.log.unrecovered_incarnations().await?;
         self.forget_others(&unrecovered);
         self.note_behind(&unrecovered);
         self.read_marks(&unrecovered).await?;
@@ -185,7 +185,7 @@ impl Scan {
         if unrecovered.is_empty() || self.look_began.is_none() {
             return Ok(());
         }
-        let status = self.journal.log.status().await?;
+        let status = self.log_client.log.status().await?;
         let open: BTreeSet<Incarnation> =
             status.incarnations.iter().filter(|seen| !seen.recovered).map(|seen| seen.incarnation).collect();
         self.listed.retain(|incarnation| !open.contains(incarnation));
@@ -237,7 +237,7 @@ impl Scan {
         if self.stuck.contains(&incarnation) {
             return Ok(());
         }
-        let log = Arc::clone(&self.journal.log);
+        let log = Arc::clone(&self.log_client.log);
         let history = async || log.status().await.map(|status| (status.server, status.switches));
         let begun_in = history().await?;
         let mut after = None;
@@ -282,7 +282,7 @@ impl Scan {
                 return Ok(());
             }
             let after = self.progress(incarnation).after;
-            let page = self.journal.log.unfinished_commits(incarnation, after, PAGE).await?;
+            let page = self.log_client.log.unfinished_commits(incarnation, after, PAGE).await?;
             let Some(last) = page.last() else {
                 self.reached_the_end(incarnation);
                 return Ok(());
@@ -310,7 +310,7 @@ impl Scan {
         if !share.is_empty() {
             let ids: Vec<TransactionId> = share.iter().map(|commit| commit.record.id).collect();
             // Listed before they are driven, so that finishing removes them from the list.
-            self.journal.finisher.recovered(&ids).await?;
+            self.log_client.finisher.recovered(&ids).await?;
         }
         let commits = self.progress(incarnation).commits + share.len();
         self.driving.insert(incarnation, ScanPosition { after, commits });

@@ -21,7 +21,7 @@ const RECOVERY_HEALTH: &str = "pactum.recovery";
 
 /// Reads unfinished commits and hands them to the shards. It is a separate task, so that it never delays heartbeats.
 pub(crate) struct Takeover {
-    pub(crate) journal: LogClient,
+    pub(crate) log_client: LogClient,
     pub(crate) shards: Arc<Shards>,
     pub(crate) registry: Arc<Registry>,
     pub(crate) lifecycle: Arc<Lifecycle>,

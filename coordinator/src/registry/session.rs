@@ -1,4 +1,4 @@
-//! One attached participant: what it registered, and its outbox. `attach.rs` reads its messages.
+//! One attached participant: what it registered, and its send queue. `service/attach.rs` reads its messages.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -32,7 +32,7 @@ pub(crate) struct Session {
     pub(crate) attached_at: Instant,
     /// The same by the calendar.
     attached_since: SystemTime,
-    pub(crate) outbox: SendQueue<ToParticipant>,
+    pub(crate) send_queue: SendQueue<ToParticipant>,
     features: Vec<i32>,
     /// The number of its refused messages.
     refused: AtomicU64,
@@ -54,7 +54,7 @@ impl Session {
         hello: &Hello,
         peer: String,
         caller: Option<Caller>,
-        outbox: SendQueue<ToParticipant>,
+        send_queue: SendQueue<ToParticipant>,
         metrics: Metrics,
     ) -> Self {
         Self {
@@ -65,7 +65,7 @@ impl Session {
             caller,
             attached_at: Instant::now(),
             attached_since: SystemTime::now(),
-            outbox,
+            send_queue,
             features: hello.features.clone(),
             refused: AtomicU64::new(0),
             draining: AtomicBool::new(false),
@@ -111,12 +111,12 @@ impl Session {
         self.draining.swap(draining, Ordering::Relaxed) != draining
     }
 
-    /// Puts a message into the outbox. Returns whether it was taken. If not, the participant will certainly not get it.
+    /// Puts a message into the send queue. Returns whether it was taken. If not, the participant will certainly not get it.
     pub(crate) fn send(&self, message: ToParticipant) -> bool {
-        self.outbox.push(message).inspect_err(|why| self.not_taken(*why)).is_ok()
+        self.send_queue.push(message).inspect_err(|why| self.not_taken(*why)).is_ok()
     }
 
-    /// Ends the session. An outbox that was closed already is no cut: its participant has left, as at each deploy.
+    /// Ends the session. A send queue that was closed already is no cut: its participant has left, as at each deploy.
     fn not_taken(&self, why: NotTaken) {
         if why == NotTaken::Full {
             self.metrics.outbox_rejected(Reject::Cut);
@@ -125,15 +125,15 @@ impl Session {
     }
 
     /// Repeats a message. Returns whether it was taken, now or before. If more than a batch waits, the first copy is
-    /// probably still in the outbox, and nothing is added: streams lose nothing, and a slow participant would get
+    /// probably still in the send queue, and nothing is added: streams lose nothing, and a slow participant would get
     /// everything twice.
     pub(crate) fn repeat(&self, message: ToParticipant) -> bool {
         self.send_below(message, BATCH_MESSAGES_MAX) != Sent::No
     }
 
-    /// Puts a message into the outbox, unless this many are waiting.
+    /// Puts a message into the send queue, unless this many are waiting.
     pub(crate) fn send_below(&self, message: ToParticipant, messages: usize) -> Sent {
-        match self.outbox.push_below(message, messages) {
+        match self.send_queue.push_below(message, messages) {
             Ok(()) => Sent::Yes,
             Err(NotTaken::Later) => Sent::Later,
             Err(why @ (NotTaken::Full | NotTaken::Closed)) => {
@@ -194,18 +194,18 @@ impl Session {
 
     /// Ends the stream with this error.
     pub(crate) fn end(&self, error: ServiceError) {
-        self.outbox.close(Some(error));
+        self.send_queue.close(Some(error));
         self.ended.cancel();
     }
 }
 
 #[cfg(any(test, feature = "bench"))]
 impl Session {
-    /// A session without a stream. The caller reads its outbox.
+    /// A session without a stream. The caller reads its send queue.
     pub(crate) fn scripted(
         instance: InstanceId,
         resources: &[&ResourceName],
-        outbox: SendQueue<ToParticipant>,
+        send_queue: SendQueue<ToParticipant>,
     ) -> std::sync::Arc<Self> {
         let registered = |name: &&ResourceName| ((*name).clone(), Registration::default());
         let hello = Hello {
@@ -216,7 +216,7 @@ impl Session {
             version: String::new(),
             features: Vec::new(),
         };
-        let session = Self::new(&hello, String::new(), None, outbox, Metrics::default());
+        let session = Self::new(&hello, String::new(), None, send_queue, Metrics::default());
         session.is_heard.store(true, Ordering::Relaxed);
         std::sync::Arc::new(session)
     }

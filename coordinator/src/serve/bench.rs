@@ -1,6 +1,6 @@
 //! For this package's own benchmarks, behind the feature `bench`. Not part of the public interface.
 //!
-//! The coordinator runs as in service, with the same shards, log writer and outboxes. Only HTTP/2 is left out
+//! The coordinator runs as in service, with the same shards, log writer and send queues. Only HTTP/2 is left out
 //! ([`services`]), or all of gRPC ([`ShardLoop`]).
 
 use std::sync::Arc;
@@ -89,10 +89,10 @@ impl<'a> ShardLoop<'a> {
         let (application, answers) = SendQueue::new(limits);
         let mut participants = Vec::with_capacity(2);
         for number in 1..=2 {
-            let (outbox, messages) = SendQueue::new(limits);
+            let (send_queue, messages) = SendQueue::new(limits);
             let resource = ResourceName::new(&format!("bank-{number}")).expect("it is a plain name");
             let instance = InstanceId::from_uuid(Uuid::from_u128(u128::from(number)));
-            let session = Session::scripted(instance, &[&resource], outbox);
+            let session = Session::scripted(instance, &[&resource], send_queue);
             coordinator.parts.registry.attach(&session).await.or(Err(PeerUnheard))?;
             let branch = Branch { id: BranchId::new(number), resource, instance, marker: false };
             participants.push((branch, Messages(messages)));
@@ -158,7 +158,7 @@ impl<'a> ShardLoop<'a> {
             wait: Wait::Finished,
             request: name,
         };
-        let to = ReplyTo::Pipeline { call_id: self.drawn, permit, outbox: self.application.clone() };
+        let to = ReplyTo::Pipeline { call_id: self.drawn, permit, send_queue: self.application.clone() };
         Input::Request(Request { gid: id.gid, starts: true, by: None, event, name, to })
     }
 

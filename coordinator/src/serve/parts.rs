@@ -51,7 +51,7 @@ use crate::wire;
 /// What all tasks share.
 #[derive(Clone)]
 pub(super) struct Parts {
-    pub(super) journal: LogClient,
+    pub(super) log_client: LogClient,
     pub(super) shards: Arc<Shards>,
     pub(super) registry: Arc<Registry>,
     pub(super) lifecycle: Arc<Lifecycle>,
@@ -65,7 +65,7 @@ pub(super) struct Parts {
 
 pub(super) fn start_shards(
     config: &Config,
-    journal: &LogClient,
+    log_client: &LogClient,
     registry: &Arc<Registry>,
     lifecycle: &Arc<Lifecycle>,
     tasks: &Tasks,
@@ -87,7 +87,7 @@ pub(super) fn start_shards(
             inputs: input,
             calls,
             answers: answer,
-            journal: journal.of_shard(answer_sender.clone(), tasks),
+            log_client: log_client.of_shard(answer_sender.clone(), tasks),
             registry: Arc::clone(registry),
             lifecycle: Arc::clone(lifecycle),
             outages: lifecycle.outages.subscribe(),
@@ -110,7 +110,7 @@ pub(super) fn start_shards(
             recovered: HashSet::new(),
             turn: 0,
             new_gids: lifecycle.new_gids(),
-            last_branches: journal.log.last_branches().cloned(),
+            last_branches: log_client.log.last_branches().cloned(),
         };
         tasks.spawn_necessary("a shard", || false, shard.run());
         inputs.push(input_sender);
@@ -141,7 +141,7 @@ impl Parts {
 
     fn stalls(&self) -> Stalls {
         Stalls {
-            log: Arc::clone(&self.journal.log),
+            log: Arc::clone(&self.log_client.log),
             shards: Arc::clone(&self.shards),
             lifecycle: Arc::clone(&self.lifecycle),
         }
@@ -151,7 +151,7 @@ impl Parts {
     pub(super) fn monitoring(&self) -> Monitoring {
         Monitoring {
             metrics: self.metrics.clone(),
-            journal: self.journal.clone(),
+            log_client: self.log_client.clone(),
             shards: Arc::clone(&self.shards),
             registry: Arc::clone(&self.registry),
             lifecycle: Arc::clone(&self.lifecycle),
@@ -171,13 +171,13 @@ impl Parts {
             shards: Arc::clone(&self.shards),
             registry: Arc::clone(&self.registry),
             lifecycle: Arc::clone(&self.lifecycle),
-            log: Arc::clone(&self.journal.log),
+            log: Arc::clone(&self.log_client.log),
             examiner: self.examiner.clone(),
-            trail: Trail::new(Arc::clone(&self.journal.log), self.tasks.clone()),
+            trail: Trail::new(Arc::clone(&self.log_client.log), self.tasks.clone()),
             transactions: self.transactions(config),
             latest: self.latest.clone(),
             notes: Arc::new(NoteKeeper::new(
-                Arc::clone(&self.journal.log),
+                Arc::clone(&self.log_client.log),
                 role,
                 address.unwrap_or_default(),
             )),
@@ -214,7 +214,7 @@ impl Parts {
         let limits =
             SendQueueLimits { messages_max: config.outbox_messages_max, bytes_max: config.outbox_bytes_max };
         let sessions = SessionContext {
-            log: Arc::clone(&self.journal.log),
+            log: Arc::clone(&self.log_client.log),
             shards: Arc::clone(&self.shards),
             registry: Arc::clone(&self.registry),
             lifecycle: Arc::clone(&self.lifecycle),
@@ -244,14 +244,14 @@ impl Parts {
         let decisions = Decisions {
             lifecycle: Arc::clone(&self.lifecycle),
             shards: Arc::clone(&self.shards),
-            log: Arc::clone(&self.journal.log),
+            log: Arc::clone(&self.log_client.log),
         };
         let decisions = DecisionsServiceServer::new(decisions).max_decoding_message_size(UNARY_BYTES_MAX);
         let relays = Relays {
             latest: LatestCommits::default(),
             shards: Arc::clone(&self.shards),
             lifecycle: Arc::clone(&self.lifecycle),
-            log: Arc::clone(&self.journal.log),
+            log: Arc::clone(&self.log_client.log),
         };
         let evidence = EvidenceServiceServer::new(relays.clone()).max_decoding_message_size(UNARY_BYTES_MAX);
         let relays = RelaysServiceServer::new(relays).max_decoding_message_size(UNARY_BYTES_MAX);
@@ -281,7 +281,7 @@ impl Parts {
 
     /// The calls of applications without gRPC.
     pub(super) fn http(&self, config: &Config, tls: Option<&tls::Current>) -> axum::Router {
-        let (log, authorities) = (Arc::clone(&self.journal.log), tls.map(tls::Current::authorities));
+        let (log, authorities) = (Arc::clone(&self.log_client.log), tls.map(tls::Current::authorities));
         http::routes(http::Owners::new(self.transactions(config), log, authorities, config))
     }
 }

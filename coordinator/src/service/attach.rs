@@ -61,7 +61,7 @@ impl SessionContext {
     pub(crate) async fn serve(
         self,
         mut inbound: Inbound<ParticipantMessage>,
-        outbox: SendQueue<ToParticipant>,
+        send_queue: SendQueue<ToParticipant>,
         peer: String,
         caller: Option<Caller>,
     ) {
@@ -69,11 +69,11 @@ impl SessionContext {
             Ok(hello) => hello,
             Err(error) => {
                 tracing::warn!(peer, %error, "a participant was refused");
-                outbox.close(Some(error));
+                send_queue.close(Some(error));
                 return;
             }
         };
-        let session = Arc::new(Session::new(&hello, peer, caller, outbox, self.metrics.clone()));
+        let session = Arc::new(Session::new(&hello, peer, caller, send_queue, self.metrics.clone()));
         // Dropped even if this task is cancelled or panics, so that the participant is not waited for for ever.
         let _detached = Detach { context: self.clone(), session: Arc::clone(&session) };
         let mut standing = self.lifecycle.subscribe();
@@ -112,7 +112,7 @@ impl SessionContext {
                 tracing::warn!(instance = %session.instance, ?resources, %error, "participant's stream ended");
             }
         }
-        session.outbox.close(error.err());
+        session.send_queue.close(error.err());
     }
 
     /// Reads the first request, which must begin with a Hello, and checks that the caller may register its resources.
@@ -227,15 +227,19 @@ impl SessionContext {
             FromParticipant::Fact(gid, event) => (gid, Input::Event(event, session.instance)),
             FromParticipant::Enlist { call_id, id, branch, time_left } => {
                 let request = self.shards.draw_request();
-                let to = ReplyTo::Enlist { call_id, outbox: session.outbox.clone() };
+                let to = ReplyTo::Enlist { call_id, send_queue: session.send_queue.clone() };
                 let event = Event::EnlistRequested { id, branch, time_left, request };
                 let by = session.caller.as_ref().map(Caller::mark);
                 (id.gid, Input::Request(Request { gid: id.gid, starts: true, by, event, name: request, to }))
             }
             FromParticipant::Inquiry { id, branch, evidence } => {
                 let is_only_found = branch.instance != session.instance;
-                let to =
-                    ReplyTo::Inquiry { id, branch: branch.id, is_only_found, outbox: session.outbox.clone() };
+                let to = ReplyTo::Inquiry {
+                    id,
+                    branch: branch.id,
+                    is_only_found,
+                    send_queue: session.send_queue.clone(),
+                };
                 if !session.is_heard.load(Ordering::Relaxed) {
                     // The log may have lost a commit, and would then answer abort. So the participant must ask again.
                     to.send(Ok(CoreAnswer::Inquiry(InquiryAnswer::Wait { owner: id.incarnation })));
@@ -302,7 +306,7 @@ struct Detach {
 
 impl Drop for Detach {
     fn drop(&mut self) {
-        self.session.outbox.close(None);
+        self.session.send_queue.close(None);
         let SessionContext { shards, registry, lifecycle, tasks, grace, .. } = &self.context;
         // Without a runtime the whole process is ending, and nothing needs to be told.
         if let Some(absence) = registry.detach(&self.session)

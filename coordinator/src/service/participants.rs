@@ -32,8 +32,8 @@ impl Participants {
         caller: Option<Caller>,
     ) -> Result<Response<Drain<ToParticipant>>, Status> {
         self.sessions.lifecycle.serves()?;
-        let (outbox, drain) = SendQueue::new(self.limits);
-        self.tasks.spawn(self.sessions.clone().serve(inbound, outbox, peer, caller));
+        let (send_queue, drain) = SendQueue::new(self.limits);
+        self.tasks.spawn(self.sessions.clone().serve(inbound, send_queue, peer, caller));
         Ok(self.sessions.lifecycle.outages.with_patience(drain))
     }
 }

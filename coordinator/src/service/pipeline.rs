@@ -38,9 +38,9 @@ impl Transactions {
         releases: bool,
     ) -> Result<Response<Drain<ToApplication>>, Status> {
         self.lifecycle.serves()?;
-        let (outbox, drain) = SendQueue::new(self.pipelines.limits);
+        let (send_queue, drain) = SendQueue::new(self.pipelines.limits);
         let in_flight = InFlight::new(self.pipelines.in_flight_max);
-        let pipeline = Pipeline { transactions: self.clone(), outbox, in_flight, caller, releases };
+        let pipeline = Pipeline { transactions: self.clone(), send_queue, in_flight, caller, releases };
         self.tasks.spawn(pipeline.serve(inbound));
         Ok(self.lifecycle.outages.with_patience(drain))
     }
@@ -48,7 +48,7 @@ impl Transactions {
 
 struct Pipeline {
     transactions: Transactions,
-    outbox: SendQueue<ToApplication>,
+    send_queue: SendQueue<ToApplication>,
     in_flight: InFlight,
     caller: Option<Caller>,
     releases: bool,
@@ -62,7 +62,7 @@ impl Pipeline {
             denied = caller::ended(self.caller.as_ref()) => Some(denied),
             result = self.converse(inbound) => result.err(),
         };
-        self.outbox.close(error);
+        self.send_queue.close(error);
     }
 
     async fn converse(&self, mut inbound: Inbound<v1::PipelineCall>) -> Result<(), ServiceError> {
@@ -81,7 +81,7 @@ impl Pipeline {
                         drop(awaited.take());
                     }
                     self.batch(calls).await?;
-                    open = !self.outbox.is_closed();
+                    open = !self.send_queue.is_closed();
                 }
             }
         }
@@ -91,16 +91,16 @@ impl Pipeline {
     }
 
     async fn answered(&self) {
-        if !self.outbox.is_closed() {
+        if !self.send_queue.is_closed() {
             self.in_flight.all_answered().await;
         }
     }
 
-    /// Sends a Welcome. Returns whether the outbox took it.
+    /// Sends a Welcome. Returns whether the send queue took it.
     fn welcome(&self, standing: &Standing) -> bool {
         let mark = self.caller.as_ref().map_or_default(|caller| caller.mark().to_vec());
         let welcome = v1::Welcome { gid_mark: mark, ..wire::welcome(standing) };
-        self.outbox.push(ToApplication::Welcome(Box::new(welcome))).is_ok()
+        self.send_queue.push(ToApplication::Welcome(Box::new(welcome))).is_ok()
     }
 
     /// Passes on one batch. A malformed call gets an error as its answer; the others are not affected.
@@ -139,7 +139,7 @@ impl Pipeline {
 
     fn input(&self, call: ConvertedCall, permit: OwnedSemaphorePermit) -> Option<(Gid, Input)> {
         let ConvertedCall { call_id, name, event } = call;
-        let to = ReplyTo::Pipeline { call_id, permit, outbox: self.outbox.clone() };
+        let to = ReplyTo::Pipeline { call_id, permit, send_queue: self.send_queue.clone() };
         match event {
             Ok(None) => {
                 to.send(Ok(Answer::Outcome(TransactionOutcome::Unknown)));

@@ -1,8 +1,8 @@
-//! Decisions that wait for room in a participant's outbox.
+//! Decisions that wait for room in a participant's send queue.
 //!
 //! After an outage or a takeover, tens of thousands of branches of one resource may need their decision at once. What
-//! fits into the outbox is sent. The rest waits here, by resource, until the participant has read more. So no stream is
-//! closed because its outbox is full, new decisions do not wait behind old ones, and resources do not delay each other
+//! fits into the send queue is sent. The rest waits here, by resource, until the participant has read more. So no stream is
+//! closed because its send queue is full, new decisions do not wait behind old ones, and resources do not delay each other
 //! (F5, F6).
 //!
 //! Dropping the backlog is harmless: the core repeats orders that were not acknowledged.
@@ -21,11 +21,11 @@ use crate::registry::Sessions;
 use crate::registry::session::{Sent, Session};
 use crate::wire::{self, ToParticipant};
 
-/// The most decisions of a backlog in one outbox. More would delay new decisions. With fewer than two batches, a quick
+/// The most decisions of a backlog in one send queue. More would delay new decisions. With fewer than two batches, a quick
 /// participant would idle until the next [`LOOK`].
 const PACED_MAX: usize = 2048;
 
-/// How often to check whether an outbox has room again.
+/// How often to check whether a send queue has room again.
 const LOOK: Duration = Duration::from_millis(5);
 
 /// With this many unfinished recovered commits, a participant cannot end all its branches within the first retry
@@ -64,13 +64,13 @@ impl Order {
     /// The session that gets the order.
     pub(super) fn target<'a>(&self, sessions: &'a Sessions) -> Option<&'a Session> {
         let chosen = self.to.and_then(|instance| sessions.of_instance(instance, &self.branch.resource));
-        chosen.filter(|session| !session.outbox.is_closed()).or_else(|| match self.commit {
+        chosen.filter(|session| !session.send_queue.is_closed()).or_else(|| match self.commit {
             Some(_) => sessions.for_commit(&self.branch, self.turn()),
             None => sessions.for_abort(&self.branch, self.turn()),
         })
     }
 
-    /// Sends the order, unless `below` or more messages wait in the outbox.
+    /// Sends the order, unless `below` or more messages wait in the send queue.
     pub(super) fn send(&self, sessions: &Sessions, below: usize) -> Sent {
         self.target(sessions).map_or(Sent::No, |session| session.send_below(self.message(), below))
     }
@@ -117,13 +117,13 @@ pub(crate) struct Backlog {
 }
 
 impl Backlog {
-    /// Makes a backlog for outboxes of this size.
+    /// Makes a backlog for send queues of this size.
     pub(crate) fn new(outbox_messages_max: usize) -> Self {
         let half = outbox_messages_max.div_ceil(2);
         Self { paced_max: PACED_MAX.min(half), fresh_max: half, ..Self::default() }
     }
 
-    /// How many messages may wait in the outbox before this order. Some room is left for urgent messages. `None` if
+    /// How many messages may wait in the send queue before this order. Some room is left for urgent messages. `None` if
     /// older orders for the resource wait here, and this one must not overtake them.
     pub(super) fn limit_for(&self, order: &Order, is_new: bool) -> Option<usize> {
         if is_new {
@@ -234,8 +234,8 @@ mod tests {
 
     /// Attaches a participant that reads nothing.
     async fn attach(registry: &Registry, number: u128) -> (std::sync::Arc<Session>, Drain<ToParticipant>) {
-        let (outbox, unread) = SendQueue::new(SendQueueLimits { messages_max: 16, bytes_max: 1 << 20 });
-        let session = Session::scripted(instance(number), &[&bank()], outbox);
+        let (send_queue, unread) = SendQueue::new(SendQueueLimits { messages_max: 16, bytes_max: 1 << 20 });
+        let session = Session::scripted(instance(number), &[&bank()], send_queue);
         registry.attach(&session).await.unwrap();
         (session, unread)
     }

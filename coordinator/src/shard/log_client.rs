@@ -72,8 +72,8 @@ impl LogClient {
         Self { log, writer, finisher, heuristics }
     }
 
-    /// The journal of one shard; `answers` receives the events.
-    pub(crate) fn of_shard(&self, answers: mpsc::UnboundedSender<Event>, tasks: &Tasks) -> ShardJournal {
+    /// The log client of one shard; `answers` receives the events.
+    pub(crate) fn of_shard(&self, answers: mpsc::UnboundedSender<Event>, tasks: &Tasks) -> ShardLogClient {
         let (look_ups, waiting) = mpsc::unbounded_channel();
         let (proved, proofs) = mpsc::unbounded_channel();
         tasks.spawn(look_up(Arc::clone(&self.log), waiting, proved, answers.clone()));
@@ -91,8 +91,8 @@ impl LogClient {
                 }
             }
         });
-        ShardJournal {
-            journal: self.clone(),
+        ShardLogClient {
+            log_client: self.clone(),
             reply,
             look_ups,
             proofs,
@@ -119,9 +119,9 @@ fn settle_number(finisher: &Finisher, answer: &writer::Answer) {
     }
 }
 
-/// The journal of one shard.
-pub(crate) struct ShardJournal {
-    journal: LogClient,
+/// The log client of one shard.
+pub(crate) struct ShardLogClient {
+    log_client: LogClient,
     reply: writer::Reply,
     look_ups: mpsc::UnboundedSender<LookUp>,
     /// Each comes before the answer to its look-up.
@@ -154,7 +154,7 @@ impl Owed {
     }
 }
 
-impl ShardJournal {
+impl ShardLogClient {
     /// Counts an event that is an answer of the log, and gives the core the proof for it.
     pub(crate) fn answered(&mut self, event: &Event, core: &mut Coordinator) {
         if let Event::ProposalAnswered { .. } = event {
@@ -187,13 +187,13 @@ impl ShardJournal {
     pub(crate) fn propose(&mut self, mut record: DecisionRecord, own: Option<Incarnation>) {
         record.reason = record.reason.map(|reason| reason.without_values());
         let (under, number) = match record.decision {
-            Decision::Commit => (record.id.incarnation, self.journal.finisher.number_for(record.id)),
+            Decision::Commit => (record.id.incarnation, self.log_client.finisher.number_for(record.id)),
             Decision::Abort => (own.unwrap_or(record.id.incarnation), 0),
         };
         self.proposals.ordered += 1;
         let proposal = Proposal { record, number };
         if proposal.record.last_branch().is_some() {
-            self.journal.writer.submit_to_branch(proposal, &self.reply);
+            self.log_client.writer.submit_to_branch(proposal, &self.reply);
         } else {
             self.waiting.push((under, proposal));
         }
@@ -205,7 +205,7 @@ impl ShardJournal {
             let under = *under;
             let same = self.waiting.iter().take_while(|(other, _)| *other == under).count();
             let proposals = self.waiting.drain(..same).map(|(_, proposal)| proposal).collect();
-            if let Err(back) = self.journal.writer.try_submit(under, proposals, &self.reply) {
+            if let Err(back) = self.log_client.writer.try_submit(under, proposals, &self.reply) {
                 self.waiting.splice(..0, back.into_iter().map(|proposal| (under, proposal)));
                 return;
             }
@@ -214,12 +214,12 @@ impl ShardJournal {
 
     /// Whether proposals wait until the writer has room.
     pub(crate) fn is_waiting(&self) -> bool {
-        !self.waiting.is_empty() && !self.journal.writer.is_closed()
+        !self.waiting.is_empty() && !self.log_client.writer.is_closed()
     }
 
     /// Waits until the writer has room.
     pub(crate) async fn room(&self) {
-        self.journal.writer.room().await;
+        self.log_client.writer.room().await;
     }
 
     /// Reads the record of a transaction, in a batch with others.
@@ -238,19 +238,19 @@ impl ShardJournal {
         age: Duration,
     ) {
         let details = details.clone();
-        self.journal.writer.record_undecided(UndecidedRecord { id, branches, details, age });
+        self.log_client.writer.record_undecided(UndecidedRecord { id, branches, details, age });
     }
 
     pub(crate) fn forget_undecided(&self, gid: Gid) {
-        self.journal.writer.forget_undecided(gid);
+        self.log_client.writer.forget_undecided(gid);
     }
 
     pub(crate) fn finished(&mut self, id: TransactionId) {
         match self.heuristic.get(&id.gid) {
-            None => self.journal.finisher.finished(id),
+            None => self.log_client.finisher.finished(id),
             Some(true) => {
                 self.heuristic.remove(&id.gid);
-                if let Err(error) = self.journal.heuristics.try_send(Keep::Finished(id)) {
+                if let Err(error) = self.log_client.heuristics.try_send(Keep::Finished(id)) {
                     tracing::debug!(gid = %id.gid, %error, "its end is not recorded");
                 }
             }
@@ -261,7 +261,7 @@ impl ShardJournal {
 
     pub(crate) fn heuristic(&mut self, record: HeuristicRecord) {
         let (id, resource) = (record.id, record.branch.resource.clone());
-        let kept = self.journal.heuristics.try_send(Keep::Heuristic(record));
+        let kept = self.log_client.heuristics.try_send(Keep::Heuristic(record));
         *self.heuristic.entry(id.gid).or_insert(true) &= kept.is_ok();
         if let Err(error) = kept {
             tracing::error!(

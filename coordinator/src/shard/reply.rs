@@ -11,11 +11,11 @@ pub(crate) enum ReplyTo {
     /// A unary call's task.
     Unary(oneshot::Sender<Reply>),
     /// A call on a pipeline. The permit is released when the answer has been read.
-    Pipeline { call_id: u64, permit: OwnedSemaphorePermit, outbox: SendQueue<ToApplication> },
+    Pipeline { call_id: u64, permit: OwnedSemaphorePermit, send_queue: SendQueue<ToApplication> },
     /// A participant's Enlist.
-    Enlist { call_id: u64, outbox: SendQueue<ToParticipant> },
+    Enlist { call_id: u64, send_queue: SendQueue<ToParticipant> },
     /// A participant's Inquiry. `is_only_found` if it has not enlisted the branch itself.
-    Inquiry { id: TransactionId, branch: BranchId, is_only_found: bool, outbox: SendQueue<ToParticipant> },
+    Inquiry { id: TransactionId, branch: BranchId, is_only_found: bool, send_queue: SendQueue<ToParticipant> },
 }
 
 impl ReplyTo {
@@ -27,16 +27,16 @@ impl ReplyTo {
                     tracing::debug!("a caller disconnected before the answer");
                 }
             }
-            Self::Pipeline { call_id, permit, outbox } => {
-                hung_up(outbox.push(wire::pipeline_answer(call_id, reply, permit)).is_err());
+            Self::Pipeline { call_id, permit, send_queue } => {
+                hung_up(send_queue.push(wire::pipeline_answer(call_id, reply, permit)).is_err());
             }
-            Self::Enlist { call_id, outbox } => {
-                hung_up(outbox.push(wire::enlist_answer(call_id, reply)).is_err());
+            Self::Enlist { call_id, send_queue } => {
+                hung_up(send_queue.push(wire::enlist_answer(call_id, reply)).is_err());
             }
-            Self::Inquiry { id, branch, outbox, .. } => {
+            Self::Inquiry { id, branch, send_queue, .. } => {
                 // Without an answer, the participant repeats its inquiry.
                 if let Some(answer) = wire::inquiry_answer(id, branch, reply) {
-                    hung_up(outbox.push(answer).is_err());
+                    hung_up(send_queue.push(answer).is_err());
                 }
             }
         }

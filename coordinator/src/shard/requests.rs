@@ -123,7 +123,7 @@ impl Shard {
             matches!(event, Event::EnlistRequested { .. } | Event::CommitRequested { .. })
                 && !self.lifecycle.applications.is_empty()
         };
-        let what_holds = if self.journal.looks_up_enough() {
+        let what_holds = if self.log_client.looks_up_enough() {
             Some((ServiceError::shed("too many look-ups wait for the log"), Shed::Queue))
         } else if !starts {
             None

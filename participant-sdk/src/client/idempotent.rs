@@ -1,4 +1,4 @@
-//! Runs a closure at most once for an idempotency key. The steps in the key's database are in `resource/postgres/idempotency`.
+//! Runs a closure at most once for an idempotency key. The steps in the key's database are in `idempotency/steps.rs`.
 
 mod failure;
 

@@ -8,7 +8,7 @@
 //!
 //! Invariant: a call is answered [`CallResult::NotSent`] only if no part of it was ever given to a stream. A call
 //! that was given to a stream and got no answer is [`CallResult::Lost`], which means neither success nor failure
-//! (law 5). When a caller gives up just as the task is about to send, the `Ticket` decides which of the two
+//! (law 5). When a caller gives up just as the task is about to send, the `SendTicket` decides which of the two
 //! wins.
 
 mod batch;

@@ -4,7 +4,7 @@
 //! commit order, the isolation level and the time of each snapshot, just as it would without a key.
 //!
 //! 1. The call waits for its *turn*, so that calls with the same key run one at a time: first within this process
-//!    (`turns.rs`), and then across processes (`locks.rs`). It keeps the turn until its transaction has ended.
+//!    (`turns.rs`), and then across processes (`postgres/sessions/key_locks.rs`). It keeps the turn until its transaction has ended.
 //! 2. The call looks the key up. It does so by claiming the key in a trial transaction, which it rolls back. Unlike a
 //!    plain query, a claim waits for another transaction that has claimed the key and is still open or prepared.
 //! 3. After the work, one statement claims the key and stores the result. The statement fails if the key already has a

@@ -1,7 +1,7 @@
 //! The marker table: the only evidence of how a branch ended.
 //!
 //! MySQL has no function that tells how a transaction ended. So each branch inserts a row as its last statement, which
-//! commits or vanishes with its work. It also holds the outcome of transactions with a single branch (`register.rs`).
+//! commits or vanishes with its work. It also holds the outcome of transactions with a single branch (`sql/register.rs`).
 //!
 //! | the branch is | a locking read finds |
 //! |---|---|

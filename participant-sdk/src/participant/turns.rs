@@ -1,7 +1,7 @@
 //! Lets code take *turns* at a custom resource, one that the user has implemented. As in a database, each transaction
-//! then has one branch there, and only the code that has the turn may use it. `access.rs` has the rules.
+//! then has one branch there, and only the code that has the turn may use it. `context/access.rs` has the rules.
 //!
-//! A custom resource stores its work itself. So where the state machine of `access.rs` holds a database's local
+//! A custom resource stores its work itself. So where the state machine of `context/access.rs` holds a database's local
 //! transaction, it holds `()` here.
 
 use std::collections::BTreeMap;

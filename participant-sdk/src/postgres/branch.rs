@@ -2,7 +2,7 @@
 //!
 //! | Step | Files |
 //! |---|---|
-//! | begin | `begin`, `opening`, `marks`, `settings`, `same_database`; `client_session` if the session belongs to a client of the gateway |
+//! | begin | `begin`, `opening`, `marks`, `settings`, `same_database`; `proxy/postgres.rs` if the session belongs to a client of the gateway |
 //! | work | `borrowed` is what the service holds; `seen` and `guard` refuse a COMMIT by hand; `required` |
 //! | vote | `probe` checks the work; then `role` and `prepare`, or `last` with `deciders`, or `marker` for a single branch; `then` |
 //! | end | `finish`, with `end_command` and `end_limits`; `held` keeps the session until then; `rollback` before the vote |

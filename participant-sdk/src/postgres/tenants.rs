@@ -10,7 +10,7 @@
 //! An overview never answers a question that came after it was begun. Whatever it leaves in doubt leads to a visit. If a server
 //! has only a few databases, each question is a visit.
 //!
-//! `servers` groups the databases, `tenant` has what is known of one, and `visits` chooses between overview and visit.
+//! `servers` groups the databases, `tenant` has what is known of one, and `idle_hooks` chooses between overview and visit.
 
 pub(super) mod idle_hooks;
 mod orphans;

@@ -7,7 +7,7 @@
 //! *reader* is a part that was begun read-only, and a *writer* is any other part. Statements of a handle that follow
 //! each other share one part.
 //!
-//! `access.rs` says when a branch is idle, and who gets it next. Its *registry* keeps the branches until the
+//! `context/access.rs` says when a branch is idle, and who gets it next. Its *registry* keeps the branches until the
 //! coordinator asks for their vote. This file and those in `branch/` do the steps in the database.
 
 mod begin;

@@ -3,7 +3,7 @@
 //! ```text
 //! begin ─▶ Local: the service works ─▶ Finished: waits for the vote ─▶ Open ─▶ prepared, or committed in one phase
 //! ```
-//! `branch.rs` hands the work back to the registry (`access.rs`), and this file takes it from there when the branch is asked to
+//! `branch.rs` hands the work back to the registry (`context/access.rs`), and this file takes it from there when the branch is asked to
 //! vote. Then `register.rs` commits the work in one phase, or `ending.rs` ends it after it was prepared.
 
 use std::future::Future;

@@ -1,6 +1,6 @@
 //! A *handle* runs sqlx statements in one database, as a part of a transaction.
 //!
-//! Each statement does what a `begin` does: it waits for its turn (`access.rs`), begins or
+//! Each statement does what a `begin` does: it waits for its turn (`context/access.rs`), begins or
 //! continues the branch, and catches up (`waiting.rs`). When it has ended, it hands the branch back.
 
 pub(crate) mod any_database;

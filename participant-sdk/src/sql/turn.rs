@@ -1,5 +1,5 @@
 //! Makes a `begin` on a database wait for its *turn*: only one piece of code at a time may use a
-//! transaction's branch in that database. `access.rs` has the rules.
+//! transaction's branch in that database. `context/access.rs` has the rules.
 
 use pactum_core::id::ResourceName;
 use pactum_core::vote::{AbortKind, AbortReason};

@@ -1,4 +1,4 @@
-//! The marker table. It holds the outcome of transactions with a single branch (`register.rs`), and proof that
+//! The marker table. It holds the outcome of transactions with a single branch (`sql/register.rs`), and proof that
 //! others committed.
 //!
 //! Both inserts read the floor `FOR SHARE`, so that raising it waits for them. Rows are deleted only after the new floor is committed. The share lock also

@@ -1,4 +1,4 @@
-//! Ends the work of a lent session: it is prepared, or waits to commit with the decision (`last.rs`).
+//! Ends the work of a lent session: it is prepared, or waits to commit with the decision (`postgres/branch/last.rs`).
 //!
 //! A branch without changes is not prepared if it is READ ONLY or alone. It may have a NOTIFY, so a root then commits only after
 //! the decision. Any other is prepared even without changes, so its check and its PREPARE can be sent together.
