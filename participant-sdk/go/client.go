@@ -13,7 +13,7 @@ import (
 )
 
 // Version is the release of Pactum that this module belongs to.
-const Version = "0.6.0"
+const Version = "0.7.0"
 
 // Client holds an application's pools. Its zero value is ready for use. Create all handles first. After that, the
 // client is safe for concurrent use.

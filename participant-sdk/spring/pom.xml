@@ -9,7 +9,7 @@
 
   <groupId>pactum</groupId>
   <artifactId>pactum-spring</artifactId>
-  <version>0.6.0</version>
+  <version>0.7.0</version>
   <description>A Spring transaction manager that commits in several databases together</description>
   <licenses>
     <license>

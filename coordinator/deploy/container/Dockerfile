@@ -1,6 +1,6 @@
 # The image of the command. Build it in the repository's top directory:
 #
-#     docker build -t pactum:0.6.0 -f coordinator/deploy/container/Dockerfile .
+#     docker build -t pactum:0.7.0 -f coordinator/deploy/container/Dockerfile .
 #
 # The image has no shell. The program runs as an unprivileged user and writes no files if the log is in PostgreSQL.
 FROM rust:1.100-bookworm AS build

@@ -18,7 +18,7 @@ x-postgres: &postgres
 
 services:
   coordinator:
-    image: pactum:0.6.0
+    image: pactum:0.7.0
     build:
       context: ../../..
       dockerfile: coordinator/deploy/container/Dockerfile

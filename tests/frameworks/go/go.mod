@@ -7,7 +7,7 @@ require (
 	gorm.io/driver/mysql v1.6.1
 	gorm.io/driver/postgres v1.6.3
 	gorm.io/gorm v1.31.2
-	pactum.invalid/pactum v0.6.0
+	pactum.invalid/pactum v0.7.0
 )
 
 require (

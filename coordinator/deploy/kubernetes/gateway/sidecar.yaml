@@ -37,7 +37,7 @@ spec:
       initContainers:
         - name: gateway
           # Where your cluster finds the image.
-          image: pactum:0.6.0
+          image: pactum:0.7.0
           restartPolicy: Always
           args:
             - gateway

@@ -29,7 +29,7 @@ spec:
       containers:
         - name: relay
           # Where your cluster finds the image.
-          image: pactum:0.6.0
+          image: pactum:0.7.0
           args:
             - relay
             - --destination=events
