@@ -180,8 +180,11 @@ pub(super) struct Transaction {
     branches: Branches,
     /// Mostly one.
     waiters: SmallVec<Waiter, 1>,
-    /// Mostly none.
-    inquirers: Box<[Inquirer]>,
+    #[expect(
+        clippy::box_collection,
+        reason = "most transactions have none, and a thin pointer saves them eight bytes"
+    )]
+    inquirers: Option<Box<Vec<Inquirer>>>,
     /// Attempts in the present phase, for the retry delay.
     attempts: u32,
     retry_at: Option<Timestamp>,
@@ -214,7 +217,7 @@ impl Transaction {
             state,
             branches: Branches::default(),
             waiters: SmallVec::new(),
-            inquirers: Box::default(),
+            inquirers: None,
             attempts: 0,
             retry_at: None,
             answer_by: None,

@@ -136,7 +136,7 @@ impl Transaction {
                 // A repeated inquiry replaces the earlier one. Otherwise they would pile up while the log is
                 // unavailable.
                 let again = |asked: &Inquirer| asked.branch == branch.id && asked.evidence == evidence;
-                let mut inquirers = std::mem::take(&mut self.inquirers).into_vec();
+                let mut inquirers = self.inquirers.take().unwrap_or_default();
                 if let Some(place) = inquirers.iter().position(again) {
                     let earlier = inquirers.swap_remove(place);
                     let wait = InquiryAnswer::Wait { owner: self.id.incarnation };
@@ -145,7 +145,7 @@ impl Transaction {
                 // The branch is added, so that it is sent the decision and reports how it ended.
                 self.add_voter(branch.clone(), Vote::Commit(evidence.clone()));
                 inquirers.push(Inquirer { request, branch: branch.id, evidence });
-                self.inquirers = inquirers.into();
+                self.inquirers = Some(inquirers);
             }
             State::Active
             | State::Preparing
@@ -194,7 +194,7 @@ impl Transaction {
     }
 
     pub(super) fn answer_inquirers(&mut self, step: &mut Step<'_>) {
-        for inquirer in std::mem::take(&mut self.inquirers) {
+        for inquirer in self.inquirers.take().into_iter().flat_map(|inquirers| *inquirers) {
             let answer = self.inquiry_answer(inquirer.branch, &inquirer.evidence);
             step.reply(inquirer.request, Answer::Inquiry(answer));
         }

@@ -107,7 +107,7 @@ impl Transaction {
             .or_else(|| self.of_decided()),
             State::Over(_) => first_broken([(
                 "the end answers all who wait",
-                self.waiters.is_empty() && self.inquirers.is_empty(),
+                self.waiters.is_empty() && self.inquirers.is_none(),
             )]),
             State::Dropped => {
                 first_broken([("no request is dropped without an answer", self.waiters.is_empty())])
@@ -118,7 +118,7 @@ impl Transaction {
     fn of_decided(&self) -> Broken {
         first_broken([
             ("a decision is sent again until all branches have ended", self.retry_at.is_some()),
-            ("a decision answers all inquiries", self.inquirers.is_empty()),
+            ("a decision answers all inquiries", self.inquirers.is_none()),
             (
                 "a decision answers all who wait only for it",
                 self.waiters.iter().all(|waiter| waiter.wait != Wait::Decision),
