@@ -1,7 +1,7 @@
 //! The memory cost of a transaction: allocations from the bytes of its request to the bytes of its answer, and bytes
 //! that it holds while it is open.
 //!
-//! All parts except HTTP/2 are real: decoding, conversion, shard, core, metrics, log writer, the memory log, outboxes,
+//! All parts except HTTP/2 are real: decoding, conversion, shard, core, metrics, log writer, the memory log, send queues,
 //! encoding. They run on the test's own thread, and only that thread is counted. Counts hardly vary between runs, so
 //! each limit is slightly above the measured value. Lower a limit after an improvement; give the reason when you raise
 //! one.
@@ -162,9 +162,10 @@ struct Batch {
     ends: [Bytes; 2],
 }
 
-/// Limit of allocations for a one-shot commit of two branches. Measured: 46.7. The columns of its record need 14 of
-/// them (the memory log checks that they could be written), the core 2 and the shard 1.
-const ALLOCATIONS_MAX: f64 = 48.0;
+/// Limit of allocations for a one-shot commit of two branches. Measured: 95.6. About half of them come from prost, whose
+/// types own each id and name. The columns of the record need 14 (the memory log checks that they could be written), the core
+/// 2 and the shard 1.
+const ALLOCATIONS_MAX: f64 = 97.0;
 
 #[expect(clippy::cast_precision_loss, reason = "far below 2^52")]
 fn for_each(counted: u64, of: usize) -> f64 {
