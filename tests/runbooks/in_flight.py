@@ -1,5 +1,7 @@
 """Writes a sample for tests/compat: the data folders of PostgreSQL and MariaDB, after a gateway was killed at work.
 
+The sample also has a backup, which was taken after the first sale.
+
 PACTUM=path/of/a/release python -m runbooks.in_flight FOLDER
 
 | Sale | When the gateway is killed |
@@ -12,6 +14,7 @@ PACTUM=path/of/a/release python -m runbooks.in_flight FOLDER
 
 import contextlib
 import json
+import os
 import signal
 import sys
 import threading
@@ -19,8 +22,8 @@ from pathlib import Path
 
 import psycopg
 import pymysql
-from kit import Gateway, Postgres, Proxy, database_options, free_port, run, until
-from kit.mysql import Mysql
+from kit import Gateway, Postgres, Proxy, binaries, database_options, free_port, pactum, run, until
+from kit.mysql import Mysql, client
 from kit.postgres import url
 from kit.sql import open_connection, value
 
@@ -37,6 +40,11 @@ class Shop(Gateway):
         self.urls = {name: url(postgres_port, database=name, password=PASSWORD) for name in ("log", "orders")}
         self.urls["stock"] = f"mysql://me:{PASSWORD}@127.0.0.1:{mariadb_port}/stock?listen={self.stock_port}"
         self.arguments = database_options(self.urls)
+
+    def backup(self, *arguments: str) -> None:
+        """Runs `pactum backup` on the log and both databases."""
+        path = f"{binaries()}:{client('mariadb').parent}:{os.environ['PATH']}"
+        pactum("backup", *arguments, *database_options(self.urls), PATH=path)
 
 
 class Branch:
@@ -80,6 +88,7 @@ class Sale:
 
 
 def write(folder: Path) -> None:
+    folder.mkdir()
     postgres, mariadb = Postgres.empty("in-flight"), Mysql("mariadb", "stock")
     postgres.psql("CREATE DATABASE log", "CREATE DATABASE orders")
     postgres.psql("CREATE TABLE sales (number int PRIMARY KEY)", database="orders")
@@ -101,6 +110,7 @@ def write(folder: Path) -> None:
         shop = Shop(to_postgres.port, to_mariadb.port).start()
         sales = [Sale(shop, 1)]
         sales[0].root.commit()
+        shop.backup("dump", f"--to={folder / 'backup'}")
         sales += [Sale(shop, 2), Sale(shop, 3, root="stock", joined="orders"), Sale(shop, 4)]
         to_postgres.before_request = to_mariadb.before_request = hold_commits
         threading.Thread(target=commit_last, daemon=True).start()
@@ -109,7 +119,6 @@ def write(folder: Path) -> None:
     postgres.stop()
     mariadb.end(signal.SIGTERM)
 
-    folder.mkdir()
     (folder / "receipts.json").write_text(json.dumps([sale.receipt for sale in sales], indent=2) + "\n")
     for name, home in ("postgres", postgres.home), ("mariadb", mariadb.home):
         anonymous = "--owner=0", "--group=0", "--numeric-owner", "--exclude=postmaster.opts"
