@@ -2,9 +2,9 @@
 //!
 //! # Two ways to run a transaction
 //!
-//! [`Pactum::begin`] returns a [`Transaction`] that you end yourself: `tx.commit().await?`.
+//! [`Pactum::begin`](crate::Pactum::begin) returns a [`Transaction`](crate::Transaction) that you end yourself: `tx.commit().await?`.
 //!
-//! [`Pactum::atomic`] runs a closure, and runs it again after a deadlock, a lock timeout or a serialization failure. It
+//! [`Pactum::atomic`](crate::Pactum::atomic) runs a closure, and runs it again after a deadlock, a lock timeout or a serialization failure. It
 //! returns the closure's error type. That may be `anyhow::Error`, [`BoxError`](crate::BoxError), or a type of your own that converts from
 //! [`TransactionError`](crate::TransactionError). If the compiler cannot infer it, name it:
 //! `async |tx| -> Result<_, OrderError> { … }`.

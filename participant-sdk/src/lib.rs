@@ -95,7 +95,7 @@
 
 #![cfg_attr(
     not(feature = "proxy"),
-    allow(dead_code, reason = "the databases have parts that only `proxy` calls")
+    allow(dead_code, unreachable_pub, reason = "the databases have parts that only `proxy` calls")
 )]
 
 // The modules that do the work. `ARCHITECTURE.md` describes their layers.

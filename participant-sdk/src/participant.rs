@@ -1,6 +1,6 @@
 //! The connection between a service's resources and the coordinators.
 //!
-//! [`Pactum::postgres`](crate::Pactum::postgres) and [`Pactum::attach`](crate::Pactum::attach) start a [`Participant`] for
+//! [`Pactum::postgres`](crate::Pactum::postgres) and [`Pactum::attach`](crate::Pactum::attach) start a [`Participant`](crate::Participant) for
 //! you. Start one yourself only to drain it, to see its state, or to change its settings:
 //!
 //! ```no_run
@@ -16,7 +16,7 @@
 //! ```
 //!
 //! A participant connects to the coordinators and stays attached, so the service needs no open port. It runs
-//! the hooks of its [`Resource`]s when a coordinator asks for it.
+//! the hooks of its [`Resource`](crate::Resource)s when a coordinator asks for it.
 //!
 //! A prepared branch survives a crash of this process. After a restart the participant finds it and asks for
 //! the decision. Another process with the same resource can do so, too.

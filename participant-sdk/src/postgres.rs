@@ -67,7 +67,7 @@ impl PostgresResource {
     /// transaction needs about half as many statements as with a [pool](Self::new). A branch still derefs to an ordinary
     /// connection of sqlx. This does not connect yet.
     ///
-    /// The URL may list [several hosts](follow_primary). Use the same name in every process that uses this database.
+    /// The URL may list [several hosts](crate::follow_primary). Use the same name in every process that uses this database.
     ///
     /// # Errors
     /// The name or the URL is invalid.
@@ -128,7 +128,7 @@ impl<D: Driver> PostgresResource<D> {
     /// The resource ends and recovers branches on connections of its own, which it opens with `url`. That must lead to the
     /// pool's database, which is checked. Use the pool's login, or a [role that both may act as](Self::branch_owner).
     /// Settings for TLS go into the URL: `postgres://shop@db/orders?sslmode=verify-full&sslrootcert=ca.pem`. It may list
-    /// [several hosts](follow_primary).
+    /// [several hosts](crate::follow_primary).
     ///
     /// # Errors
     /// The name or the URL is invalid.
@@ -155,7 +155,7 @@ impl<D: Driver> PostgresResource<D> {
     }
 
     /// A pool of sqlx to this database, whose options the resource's own connections have. Services without a pool of sqlx
-    /// use it for queries outside of transactions, for [`install`](PostgresResource::install) and for [leases](Lease), and to set a new password:
+    /// use it for queries outside of transactions, for [`install`](PostgresResource::install) and for [leases](crate::Lease), and to set a new password:
     /// `pool.set_connect_options((*pool.connect_options()).clone().password(new))`. An embedded log has a login of its own, which
     /// changes through `Embedded::credentials`.
     pub fn own_pool(&self) -> &PgPool {

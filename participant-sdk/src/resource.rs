@@ -1,7 +1,7 @@
 //! The hooks that the SDK calls to prepare, commit and abort a branch.
 //!
-//! A [`Resource`] is a database, or anything else that can promise a change and later apply or undo it. Use
-//! [`PostgresResource`], write the four hooks of a [`Store`], or implement the trait yourself.
+//! A [`Resource`](crate::Resource) is a database, or anything else that can promise a change and later apply or undo it. Use
+//! [`PostgresResource`](crate::PostgresResource), write the four hooks of a [`Store`](crate::Store), or implement the trait yourself.
 //!
 //! In a healthy system, each hook runs once for a branch, however many copies of the service run. A hook may run again after
 //! an error, a crash, a lost answer or a restart. The SDK never asks to undo a decision. A panic in `prepare` is a no vote.

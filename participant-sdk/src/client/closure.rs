@@ -35,7 +35,7 @@ impl Pactum {
     /// * Branches that were begun in this process are enlisted when the closure returns. The transaction aborts if a
     ///   branch is still in use then. A statement of a `begin` whose future was dropped runs to its end, and commits. If that
     ///   happens on a handle, the transaction aborts.
-    /// * Calls to other services through [`ContextLayer::client`](crate::context::ContextLayer::client) carry the transaction.
+    /// * Calls to other services through [`ContextLayer::client`](crate::ContextLayer::client) carry the transaction.
     /// * After a lock timeout, a deadlock, a serialization failure or an overload the closure runs again, up to five
     ///   times in all. If the outcome is unknown, it never runs again.
     /// * Each run gets a clone of the closure. So it may own and consume values that are `Clone`. It cannot change a variable
@@ -88,7 +88,7 @@ impl Pactum {
     /// whole transaction aborts, even if the caller goes on. So it does if the closure still runs at the commit, or when this
     /// service answers. After a conflict, the caller's `atomic` runs again.
     ///
-    /// A handler gets its transaction from [`ContextLayer::server`](crate::context::ContextLayer::server). A spawned task has none, and
+    /// A handler gets its transaction from [`ContextLayer::server`](crate::ContextLayer::server). A spawned task has none, and
     /// neither has code beside an explicit [`begin`](Self::begin). Pass it on: `work.with(&tx)`.
     ///
     /// # Errors

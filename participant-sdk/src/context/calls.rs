@@ -51,7 +51,7 @@ impl ServiceCalls {
 
 impl Context {
     /// The value of the `pactum-context` header for a call that starts now. Use it if your transport does not
-    /// support [`ContextLayer::client`](super::ContextLayer::client), and pass the response's headers to [`Self::record_response`]. Until
+    /// support [`ContextLayer::client`](crate::ContextLayer::client), and pass the response's headers to [`Self::record_response`]. Until
     /// then the call counts as unanswered, and commit asks the coordinator even if no branch is known.
     pub fn header_value(&self) -> String {
         let mut parts = self.lock();
@@ -62,7 +62,7 @@ impl Context {
     }
 
     /// The headers for the response of a called service, whose caller passes them to [`Self::record_response`]. Use this if your
-    /// transport does not support [`ContextLayer::server`](super::ContextLayer::server). Call it when the handler has
+    /// transport does not support [`ContextLayer::server`](crate::ContextLayer::server). Call it when the handler has
     /// returned, also with an error.
     pub fn response_headers(&self) -> HeaderMap {
         let mut parts = self.lock();

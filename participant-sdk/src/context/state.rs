@@ -81,7 +81,7 @@ impl Context {
     /// Makes a context from a transaction's id and the time left (at most [`TIME_LEFT_MAX`]), for tests and
     /// for protocols of your own. Usually an application calls
     /// [`Transaction::context`](crate::client::transaction::Transaction::context), and a service gets its context from
-    /// [`ContextLayer::server`](super::ContextLayer::server).
+    /// [`ContextLayer::server`](crate::ContextLayer::server).
     pub fn new(id: TransactionId, time_left: Duration) -> Self {
         Self::with_traceparent(id, time_left, None)
     }
@@ -132,7 +132,7 @@ impl Context {
     }
 
     /// The context of the current task. It is set inside [`with`](super::WithTransaction::with), and in a handler behind
-    /// [`ContextLayer::server`](super::ContextLayer::server) if the caller sent a context.
+    /// [`ContextLayer::server`](crate::ContextLayer::server) if the caller sent a context.
     pub fn current() -> Option<Self> {
         CURRENT.try_with(Self::clone).ok()
     }

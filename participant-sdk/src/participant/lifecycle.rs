@@ -139,7 +139,7 @@ impl Participant {
         all
     }
 
-    /// Takes no new branches. Enlisting then fails with [`EnlistError::Draining`], and one-shot operations
+    /// Takes no new branches. Enlisting then fails with [`EnlistError::Draining`](crate::participant::EnlistError::Draining), and one-shot operations
     /// that have not begun vote no. Enlisted and prepared branches continue to their end. This lasts until
     /// [`resume`](Self::resume), a restart, or an operator's command through a coordinator.
     pub fn drain(&self) {

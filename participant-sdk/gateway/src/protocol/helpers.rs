@@ -17,11 +17,11 @@ const CONNECTION: char = 'c';
 /// What the shell must ask the server before the client's statement.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Chore {
-    /// The settings that the database's functions make locally. [`Helpers::learn`] takes the answer.
+    /// The settings that the database's functions make locally. `Helpers::learn` takes the answer.
     FindSetters,
     /// The settings that the database's own code reads. The same method takes the answer.
     FindReaders,
-    /// The values of these settings. [`Helpers::save`] takes them.
+    /// The values of these settings. `Helpers::save` takes them.
     Read(Vec<String>),
     /// The same, after which the settings get the values in this list.
     Swap(Vec<String>, Vec<String>),
