@@ -14,8 +14,8 @@ from support import add, eventually, write
 
 import pactum
 
-SQL = Path(__file__).parents[2] / "src/resource/postgres/tables"
-INSTALL = (SQL / "outbox.sql").read_text() + (SQL / "idempotency.sql").read_text()
+SQL = Path(__file__).parents[2] / "src"
+INSTALL = (SQL / "outbox/install.sql").read_text() + (SQL / "idempotency/install.sql").read_text()
 
 
 def test_threads_and_tasks_share_one_run(shop, orders, stock):

@@ -28,7 +28,6 @@ _CONTEXT = re.compile(r"([0-9a-f]{32})-([0-9a-f]{32})-(0|[1-9][0-9]{0,6})", re.A
 _BRANCH = re.compile(r"([0-9a-f]{16}):([a-z0-9][a-z0-9._-]{0,63}):([0-9a-f]{32}):([01])", re.ASCII)
 
 
-
 class BranchKind(Enum):
     """What a branch stands for. The value is the first hexadecimal digits of its number."""
 

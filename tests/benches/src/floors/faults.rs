@@ -20,7 +20,7 @@ const PREPARED: u32 = 10_000;
 /// Transactions that stay open.
 const OPEN: u32 = 1_000_000;
 
-/// `bench recover`.
+/// The bench `recover`.
 pub(super) async fn recover(options: &Floors, output: &Output) -> Result<Judged, Failure> {
     let options = Recover {
         commits: COMMITS,
@@ -49,7 +49,7 @@ pub(super) async fn recover(options: &Floors, output: &Output) -> Result<Judged,
     Judged::new(floors, &report)
 }
 
-/// `bench blip`.
+/// The bench `blip`.
 pub(super) async fn blip(options: &Floors, output: &Output) -> Result<Judged, Failure> {
     let options = Blip {
         absence: vec![Absence::Pause, Absence::Restart],
@@ -80,7 +80,7 @@ pub(super) async fn blip(options: &Floors, output: &Output) -> Result<Judged, Fa
     Judged::new(floors, &report)
 }
 
-/// `bench open`, once: memory hardly differs between rounds.
+/// The bench `open`, once: memory hardly differs between rounds.
 pub(super) async fn open(output: &Output) -> Result<Judged, Failure> {
     let options = Open { transactions: OPEN, records: vec![Records::Without, Records::With] };
     let report = open::measure_all(&options, output).await?;
@@ -99,7 +99,7 @@ pub(super) async fn open(output: &Output) -> Result<Judged, Failure> {
     Judged::new(floors.collect(), &report)
 }
 
-/// `bench overload`.
+/// The bench `overload`.
 pub(super) async fn overload(options: &Floors, output: &Output) -> Result<Judged, Failure> {
     let options = Overload {
         neighbour: false,

@@ -69,10 +69,8 @@ impl Panel {
             || bars.iter().enumerate().map(|(place, (name, figures))| (place as f64 + 0.5, name, figures));
         for (part, color) in (0..parts.len().max(1)).zip(COLORS.into_iter().cycle()) {
             let drawn = chart.draw_series(rows().map(|(y, _, figures)| {
-                Rectangle::new(
-                    [(sum(&figures[..part]), y - 0.3), (sum(&figures[..=part]), y + 0.3)],
-                    color.filled(),
-                )
+                let after = |parts: usize| sum(figures.get(..parts).unwrap_or(figures));
+                Rectangle::new([(after(part), y - 0.3), (after(part + 1), y + 0.3)], color.filled())
             }))?;
             if let Some(name) = parts.get(part) {
                 drawn
