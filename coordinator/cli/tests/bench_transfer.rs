@@ -44,8 +44,10 @@ fn small_run(more: &[&str]) -> Value {
     assert!(report["bench"] == "transfer" && report["rounds"] == 1, "{report}");
     let drawn = std::fs::read_to_string(&chart).unwrap();
     let drawn = roxmltree::Document::parse(&drawn).unwrap();
-    let named =
-        drawn.descendants().filter_map(|node| node.text()).any(|text| text.starts_with("hand-written-safe"));
+    let named = drawn
+        .descendants()
+        .filter_map(|node| node.text())
+        .any(|text| text.trim().starts_with("hand-written-safe"));
     assert!(named, "everybody stands in the chart: {drawn:?}");
     let runs = report["runs"].as_array().unwrap();
     let beside = report["beside"].as_array().unwrap();
