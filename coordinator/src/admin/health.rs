@@ -1,11 +1,11 @@
 //! The list of what is wrong in the cluster. `pactum check`, `pactum status`, the console and the alerts all show this
 //! same list.
 //!
-//! Each coordinator writes what it sees into a *note* in the log, and reads the notes of the others. A *look* asks the
+//! Each coordinator writes what it sees into a *note* in the log, and reads the notes of the others. A *poll* asks the
 //! log and the participants what is waiting. A problem's *part* is what it concerns: the log, a resource or a process.
 //!
 //! ```text
-//!  look: asks participants, shards and log ─▶ judge: facts become findings ─┐
+//!  poll: asks participants, shards and log ─▶ judge: facts become findings ─┐
 //!  note, board: what all coordinators see ──────────────────────────────────┴─▶ list: one problem for each cause
 //! ```
 //!

@@ -10,6 +10,7 @@ from support import Coordinator, Database, add, grpc_server
 import pactum
 from pactum._channel import CallFailed, Target
 from pactum._client import settle
+from pactum._spelling import is_outage
 from pactum.v1 import types_pb2 as types
 
 
@@ -50,9 +51,22 @@ def test_one_refusal_does_not_make_the_outcome_unknown(
 def test_a_cause_wins_over_the_words() -> None:
     words = "committed alone: the local transaction was ended by its user, with COMMIT"
     for cause, message, error in [
+        (types.ABORT_CAUSE_UNSPECIFIED, words, pactum.HeuristicOutcome),
         (types.ABORT_CAUSE_NONE, words, pactum.Aborted),
         (types.ABORT_CAUSE_LONE_COMMIT, "other words", pactum.HeuristicOutcome),
     ]:
-        reason = types.AbortReason(kind=types.ABORT_KIND_LOCAL_FAILURE, message=message, exact_kind=cause)
-        with pytest.raises(error):
-            settle(types.Outcome(state=types.OUTCOME_STATE_ABORTED, reason=reason))
+        for field in "cause", "exact_kind":
+            reason = types.AbortReason(kind=types.ABORT_KIND_LOCAL_FAILURE, message=message, **{field: cause})
+            with pytest.raises(error):
+                settle(types.Outcome(state=types.OUTCOME_STATE_ABORTED, reason=reason))
+
+
+def test_an_outage_is_known_by_its_cause_or_else_by_its_words() -> None:
+    for cause, message, expected in [
+        (types.ABORT_CAUSE_OUTAGE, "stock is down", True),
+        (types.ABORT_CAUSE_NONE, "outage: stock is down", False),
+        (types.ABORT_CAUSE_UNSPECIFIED, "outage: stock is down", True),
+        (types.ABORT_CAUSE_UNSPECIFIED, "no participant is attached", False),
+    ]:
+        reason = types.AbortReason(kind=types.ABORT_KIND_NOT_ATTACHED, message=message, cause=cause)
+        assert is_outage(reason) is expected

@@ -24,6 +24,8 @@ _LINE_ENTRIES_MAX = 64
 _MESSAGE_BYTES_MAX = 512
 #: The longest text before a SQLSTATE. A coordinator puts the name of the resource before the message.
 _CAUSED_BYTES_MAX = 390
+#: How a stored reason ends if a service has sent COMMIT in its branch.
+_LONE_COMMIT = "committed alone: the local transaction was ended by its user, with COMMIT"
 _CONTEXT = re.compile(r"([0-9a-f]{32})-([0-9a-f]{32})-(0|[1-9][0-9]{0,6})", re.ASCII)
 _BRANCH = re.compile(r"([0-9a-f]{16}):([a-z0-9][a-z0-9._-]{0,63}):([0-9a-f]{32}):([01])", re.ASCII)
 
@@ -130,7 +132,9 @@ def is_outage(reason: types.AbortReason) -> bool:
 
 def is_lone_commit(reason: types.AbortReason) -> bool:
     """Whether a service has committed its work by hand, or may have."""
-    return int(reason.exact_kind) in (types.ABORT_CAUSE_LONE_COMMIT, types.ABORT_CAUSE_SUSPECTED_LONE_COMMIT)
+    if cause := int(reason.cause or reason.exact_kind):
+        return cause in (types.ABORT_CAUSE_LONE_COMMIT, types.ABORT_CAUSE_SUSPECTED_LONE_COMMIT)
+    return reason.kind == types.ABORT_KIND_LOCAL_FAILURE and reason.message.endswith(_LONE_COMMIT)
 
 
 def anchor_without_writes(anchor: str) -> str:
