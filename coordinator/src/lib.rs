@@ -23,7 +23,6 @@
 //! * `console`: the web pages of the admin address. Without them it still serves gRPC, metrics and health.
 //! * `reflection`: gRPC reflection on both addresses, for tools such as grpcurl.
 //! * `sqlite`: a decision log in a file.
-//! * `contract`: the tests that every decision log must pass.
 
 pub mod certificate;
 pub mod config;
@@ -54,8 +53,6 @@ mod wire;
 
 pub use pactum_access::{identities, operator, own_token};
 pub use pactum_log as decision_log;
-#[cfg(feature = "contract")]
-pub use pactum_log::decision_log_contract;
 
 pub use crate::serve::connection::Listener;
 pub use admin::health::expectations::Expectations;

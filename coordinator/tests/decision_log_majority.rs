@@ -15,6 +15,6 @@ mod timers;
 use caught_up::CaughtUp;
 use fixture::Fixture;
 
-pactum_coordinator::decision_log_contract!(several async || CaughtUp::new().await);
+pactum_log_contract::decision_log_contract!(several async || CaughtUp::new().await);
 // If a write waited for all servers, one locked server would be enough to make it wait.
-pactum_coordinator::decision_log_contract!(async || Fixture::new().await; a_hold_makes_commits_wait_and_lets_heartbeats_pass);
+pactum_log_contract::decision_log_contract!(async || Fixture::new().await; a_hold_makes_commits_wait_and_lets_heartbeats_pass);

@@ -13,5 +13,5 @@ impl Fixture {
     }
 }
 
-pactum_coordinator::decision_log_contract!(async || Fixture(MemoryLog::new()));
-pactum_coordinator::decision_log_contract!(async || Fixture(MemoryLog::new()); a_hold_makes_commits_wait_and_lets_heartbeats_pass);
+pactum_log_contract::decision_log_contract!(async || Fixture(MemoryLog::new()));
+pactum_log_contract::decision_log_contract!(async || Fixture(MemoryLog::new()); a_hold_makes_commits_wait_and_lets_heartbeats_pass);

@@ -17,5 +17,5 @@ mod unwritable;
 
 use fixture::Fixture;
 
-pactum_coordinator::decision_log_contract!(async || Fixture::new().await);
-pactum_coordinator::decision_log_contract!(async || Fixture::new().await; a_hold_makes_commits_wait_and_lets_heartbeats_pass);
+pactum_log_contract::decision_log_contract!(async || Fixture::new().await);
+pactum_log_contract::decision_log_contract!(async || Fixture::new().await; a_hold_makes_commits_wait_and_lets_heartbeats_pass);

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pactum_coordinator::decision_log::audit::verify;
-use pactum_coordinator::decision_log::contract::{abort, beginning, commit, end, gid};
 use pactum_coordinator::decision_log::sqlite::{self, SqliteLog};
 use pactum_coordinator::decision_log::{
     Access, AuditKind, AuditPage, DecisionLog, DecisionLogError, Release,
 };
 use pactum_core::id::Gid;
 use pactum_core::outcome::{LookUpResult, ProposalResult};
+use pactum_log_contract::{abort, beginning, commit, end, gid};
 use pactum_test_kit::{Sql as _, assert_fails};
 use pactum_timers::NEVER;
 use pactum_timers::log::SQLITE_CLOSE;
@@ -34,8 +34,8 @@ impl Fixture {
     }
 }
 
-pactum_coordinator::decision_log_contract!(async || Fixture::new().await);
-pactum_coordinator::decision_log_contract!(async || Fixture::new().await; a_hold_makes_commits_wait_and_lets_heartbeats_pass);
+pactum_log_contract::decision_log_contract!(async || Fixture::new().await);
+pactum_log_contract::decision_log_contract!(async || Fixture::new().await; a_hold_makes_commits_wait_and_lets_heartbeats_pass);
 
 fn directory() -> (TempDir, PathBuf) {
     let directory = TempDir::new().unwrap();

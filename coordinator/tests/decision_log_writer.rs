@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pactum_coordinator::decision_log::contract::{abort, branch, commit, gid};
 use pactum_coordinator::decision_log::finisher::{Finisher, FinisherConfig};
 use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_coordinator::decision_log::writer::{Answer, LogWriter, Reply, WriterConfig};
 use pactum_coordinator::decision_log::{DecisionLog, ListPage, Proposal, UndecidedRecord};
 use pactum_core::id::{Gid, Incarnation};
 use pactum_core::outcome::{Details, LookUpResult, ProposalResult};
+use pactum_log_contract::{abort, branch, commit, gid};
 use pactum_test_kit::wait::within;
 use tokio::sync::mpsc;
 

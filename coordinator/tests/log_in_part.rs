@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use crate::common::pass_on::pass_on;
 use crate::common::{Node, Participant, answer, config, owner_of, soon, until};
-use pactum_coordinator::decision_log::contract::{branch, commit, gid};
 use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_coordinator::decision_log::{
     AuditDraft, AuditEntry, AuditPage, DecisionLog, DecisionLogError, DecisionWriter, FinishUpdate,
@@ -17,6 +16,7 @@ use pactum_coordinator::decision_log::{
 use pactum_coordinator::{Coordinator, Listeners};
 use pactum_core::id::{Gid, Incarnation, TransactionId};
 use pactum_core::outcome::{HeuristicOutcome, LookUpResult, ProposalResult};
+use pactum_log_contract::{branch, commit, gid};
 use pactum_proto::v1;
 use pactum_proto::v1::coordinator_message::Message as Down;
 use uuid::Uuid;

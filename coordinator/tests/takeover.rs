@@ -5,12 +5,12 @@ use std::sync::{Arc, Mutex};
 
 use crate::common::{Node, Participant, answer, config, decided_commit, until};
 use pactum_coordinator::Config;
-use pactum_coordinator::decision_log::contract::gid;
 use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_coordinator::decision_log::{DecisionLog, Proposal};
 use pactum_coordinator::observe::{Observer, Step};
 use pactum_core::id::{Gid, Incarnation, TransactionId};
 use pactum_core::outcome::ProposalResult;
+use pactum_log_contract::gid;
 use pactum_proto::v1;
 use pactum_proto::v1::coordinator_message::Message as Down;
 use tokio_util::task::AbortOnDropHandle;

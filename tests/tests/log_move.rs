@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use pactum_coordinator::decision_log::contract::{abort, beginning, branch, commit, end, gid};
 use pactum_coordinator::decision_log::postgres::PostgresLogOptions;
 use pactum_coordinator::decision_log::relocation::{Moved, move_to_postgres};
 use pactum_coordinator::decision_log::{
@@ -12,6 +11,7 @@ use pactum_coordinator::decision_log::{
 use pactum_coordinator::open_log;
 use pactum_core::id::Incarnation;
 use pactum_core::outcome::{Details, HeuristicOutcome, ProposalResult};
+use pactum_log_contract::{abort, beginning, branch, commit, end, gid};
 use pactum_tests::bank::Entry;
 use pactum_tests::cluster::new_log;
 use pactum_tests::history::fresh_key;

@@ -1,8 +1,8 @@
 //! The decision log: the outcome of each global transaction is written here, once.
 //!
 //! [`DecisionLog`] says what is true after a crash before and after each call. It is implemented by [`postgres`],
-//! `sqlite` and [`memory`]; all pass the tests in `contract`. The [`writer`] groups commits. The [`finisher`] writes
-//! end records. The modules `sqlite` and `contract` need the features of these names.
+//! `sqlite` and [`memory`]; all pass the tests in `tests/log-contract`. The [`writer`] groups commits. The
+//! [`finisher`] writes end records. The module `sqlite` needs the feature of that name.
 //!
 //! What every implementation guarantees:
 //! * **Write once.** There is at most one record per gid, and it never changes (law 1).
@@ -44,7 +44,7 @@ use pactum_guards::last_branch::LastBranches;
 ///
 /// To write another one, begin with the first group of methods and [`DecisionWriter`]: with them a coordinator commits.
 /// The second group finishes commits after a crash and keeps the log small. The others serve operators.
-/// The contract suite in `contract` tests all of them.
+/// The contract suite in `tests/log-contract` tests all of them.
 #[async_trait]
 pub trait DecisionLog: Debug + Send + Sync + 'static {
     // ---- Incarnations and decisions ----
@@ -674,8 +674,6 @@ mod codec;
 #[cfg(feature = "bench")]
 pub mod columns;
 mod config_error;
-#[cfg(any(test, feature = "contract"))]
-pub mod contract;
 mod copy;
 pub mod finisher;
 pub mod heartbeats;

@@ -84,9 +84,9 @@ mod tests {
     use pactum_core::outcome::HeuristicOutcome;
 
     use super::*;
-    use crate::decision_log::contract::{branch, commit, gid};
     use crate::decision_log::memory::MemoryLog;
     use crate::decision_log::{FinishUpdate, ListPage};
+    use pactum_log_contract::{branch, commit, gid};
 
     #[tokio::test]
     async fn a_round_drops_what_agrees_and_keeps_what_an_operator_has_to_see() {

@@ -1,9 +1,9 @@
 //! Servers that are away, that come back, and that were replaced.
 
-use pactum_coordinator::decision_log::contract::{abort, commit, gid};
 use pactum_coordinator::decision_log::{DecisionLog as _, FinishUpdate};
 use pactum_core::id::TransactionId;
 use pactum_core::outcome::{Decision, LookUpResult, ProposalResult};
+use pactum_log_contract::{abort, commit, gid};
 use pactum_timers::majority::LATE_ANSWER;
 
 use super::fixture::{Fixture, PAUSE, holds, look_up, settled, write, write_once};

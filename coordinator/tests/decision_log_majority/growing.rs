@@ -1,10 +1,10 @@
 //! A log on one server that becomes a log on three.
 
-use pactum_coordinator::decision_log::contract::{abort, beginning, commit, gid};
 use pactum_coordinator::decision_log::majority::found;
 use pactum_coordinator::decision_log::postgres::PostgresLog;
 use pactum_coordinator::decision_log::{DecisionLog as _, DecisionLogError};
 use pactum_core::outcome::{LookUpResult, ProposalResult};
+use pactum_log_contract::{abort, beginning, commit, gid};
 use pactum_timers::majority::SILENT_BEFORE_GROWING;
 
 use super::fixture::{Fixture, PAUSE, look_up, open, options, settled, write};

@@ -1,9 +1,9 @@
 //! Servers that get their votes on coordinators of the past.
 
-use pactum_coordinator::decision_log::contract::{abort, commit, gid};
 use pactum_coordinator::decision_log::{DecisionLog as _, FinishUpdate, Proposal};
 use pactum_core::id::{Incarnation, TransactionId};
 use pactum_core::outcome::{LookUpResult, ProposalResult};
+use pactum_log_contract::{abort, commit, gid};
 use pactum_timers::majority::{COMPARE_SOON, LATE_ANSWER};
 
 use super::fixture::{ALL, Fixture, PAUSE, look_up, open, settled, write, write_once};

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use pactum_coordinator::decision_log::contract::{abort, beginning, commit, gid};
 use pactum_coordinator::decision_log::majority::found;
 use pactum_coordinator::decision_log::postgres::PostgresLog;
 use pactum_coordinator::decision_log::{DecisionLog as _, Release};
 use pactum_core::id::Incarnation;
 use pactum_core::outcome::ProposalResult;
+use pactum_log_contract::{abort, beginning, commit, gid};
 use pactum_postgres_server::{PostgresServer, Restored};
 use pactum_test_kit::{Proxy, Psql as _, assert_fails};
 

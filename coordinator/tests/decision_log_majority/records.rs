@@ -1,12 +1,12 @@
 //! What the log keeps besides commits: aborts, heuristic outcomes, the audit and releases.
 
 use pactum_coordinator::decision_log::audit::verify;
-use pactum_coordinator::decision_log::contract::{abort, beginning, branch, end, gid};
 use pactum_coordinator::decision_log::{
     AuditKind, AuditPage, DecisionLog as _, HeuristicRecord, ListPage, LogEventKind, Release,
 };
 use pactum_core::id::{Incarnation, TransactionId};
 use pactum_core::outcome::{HeuristicOutcome, LookUpResult};
+use pactum_log_contract::{abort, beginning, branch, end, gid};
 use pactum_test_kit::assert_fails;
 use pactum_timers::majority::LATE_ANSWER;
 

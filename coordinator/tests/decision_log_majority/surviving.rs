@@ -1,9 +1,9 @@
 //! Two of three servers have lost their data, and the third one has a commit.
 
-use pactum_coordinator::decision_log::contract::{abort, branch, commit, gid};
 use pactum_coordinator::decision_log::{DecisionLog as _, FinishUpdate, HeuristicRecord, Proposal, Release};
 use pactum_core::id::Incarnation;
 use pactum_core::outcome::{HeuristicOutcome, LookUpResult, ProposalResult};
+use pactum_log_contract::{abort, branch, commit, gid};
 use pactum_timers::majority::STRANGER_SILENT;
 
 use super::fixture::{ALL, Fixture, PAUSE, holds, look_up, settled, write};

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use pactum_coordinator::decision_log::audit::verify;
-use pactum_coordinator::decision_log::contract::{abort, beginning, gid};
 use pactum_coordinator::decision_log::postgres::{PostgresLog, PostgresLogOptions};
 use pactum_coordinator::decision_log::{AuditEntry, AuditPage, DecisionLog, DecisionLogError};
 use pactum_core::outcome::ProposalResult;
+use pactum_log_contract::{abort, beginning, gid};
 use pactum_test_kit::wait::within;
 use pactum_test_kit::{Psql as _, Sql as _, postgres};
 use tokio::task::JoinSet;

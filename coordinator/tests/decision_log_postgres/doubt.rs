@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use pactum_coordinator::decision_log::contract::{abort, commit, gid};
 use pactum_coordinator::decision_log::{DecisionLog as _, LogEventKind, Release};
 use pactum_core::id::Incarnation;
 use pactum_core::outcome::{LookUpResult, ProposalResult};
+use pactum_log_contract::{abort, commit, gid};
 use pactum_postgres_server::Restored;
 use pactum_test_kit::{Psql as _, Sql as _};
 

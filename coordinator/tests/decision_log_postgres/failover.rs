@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use pactum_coordinator::decision_log::contract::{abort, commit, gid};
 use pactum_coordinator::decision_log::postgres::{PostgresLog, PostgresLogOptions};
 use pactum_coordinator::decision_log::{DecisionLog as _, DecisionLogError};
 use pactum_core::id::Gid;
 use pactum_core::outcome::{LookUpResult, ProposalResult};
+use pactum_log_contract::{abort, commit, gid};
 use pactum_postgres_server::PostgresServer;
 use pactum_test_kit::postgres;
 use pactum_test_kit::wait::within;

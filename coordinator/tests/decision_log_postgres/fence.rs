@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use pactum_coordinator::decision_log::contract::{abort, commit, gid};
 use pactum_coordinator::decision_log::{DecisionLog as _, DecisionWriter, Proposal};
 use pactum_core::id::{Gid, Incarnation};
 use pactum_core::outcome::ProposalResult;
+use pactum_log_contract::{abort, commit, gid};
 use pactum_test_kit::Sql as _;
 
 use crate::decision_log_postgres::fixture::{Fixture, HOLD_GID_1, LIMIT, lost, results, write};

@@ -4,11 +4,11 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pactum_coordinator::decision_log::contract::{commit, gid};
 use pactum_coordinator::decision_log::postgres::{PostgresLog, PostgresLogOptions, migrate};
 use pactum_coordinator::decision_log::{DecisionLog, DecisionWriter, LogView, Proposal};
 use pactum_core::id::{Gid, Incarnation};
 use pactum_core::outcome::{LookUpResult, ProposalResult};
+use pactum_log_contract::{commit, gid};
 use pactum_postgres_server::PostgresServer;
 use pactum_test_kit::wait::within;
 use pactum_test_kit::{Sql as _, postgres};

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use pactum_coordinator::decision_log::contract::{abort, branch, commit, gid};
 use pactum_coordinator::decision_log::{DecisionLog as _, FinishUpdate, UndecidedRecord};
 use pactum_core::id::TransactionId;
 use pactum_core::outcome::{Details, LookUpResult, ProposalResult};
+use pactum_log_contract::{abort, branch, commit, gid};
 use pactum_test_kit::Sql as _;
 
 use crate::decision_log_postgres::fixture::{Fixture, beat, look_up};

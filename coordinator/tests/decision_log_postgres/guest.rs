@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use pactum_coordinator::decision_log::contract::{abort, beginning, commit, gid};
 use pactum_coordinator::decision_log::{DecisionLog as _, Release, postgres};
 use pactum_core::outcome::ProposalResult;
+use pactum_log_contract::{abort, beginning, commit, gid};
 use pactum_test_kit::Sql as _;
 use sqlx::{Connection as _, PgConnection};
 

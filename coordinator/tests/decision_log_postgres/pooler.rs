@@ -1,9 +1,9 @@
 //! The log behind PgBouncer with its defaults: other clients may use the same session, and change its settings.
 
-use pactum_coordinator::decision_log::contract::{commit, gid};
 use pactum_coordinator::decision_log::postgres::{self, PostgresLog, PostgresLogOptions};
 use pactum_coordinator::decision_log::{DecisionLog as _, schema_version};
 use pactum_core::outcome::{LookUpResult, ProposalResult};
+use pactum_log_contract::{commit, gid};
 use pactum_postgres_server::{PgBouncer, PoolMode};
 use pactum_test_kit::Psql as _;
 use pactum_timers::log::TRUSTED_IDLE_MAX;

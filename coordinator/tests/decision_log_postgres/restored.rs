@@ -1,8 +1,8 @@
 //! The log of a backup after `pactum backup restore`. `tests/runbooks` runs the command.
 
-use pactum_coordinator::decision_log::contract::{commit, gid};
 use pactum_coordinator::decision_log::postgres::{Restored, settle_restored};
 use pactum_core::proof::History;
+use pactum_log_contract::{commit, gid};
 
 use super::fixture::Fixture;
 

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use pactum_coordinator::decision_log::contract::{abort, branch, commit, gid};
 use pactum_coordinator::decision_log::postgres;
 use pactum_coordinator::decision_log::{
     DecisionLog as _, HeuristicRecord, ListPage, Proposal, UndecidedRecord,
 };
 use pactum_core::id::Gid;
 use pactum_core::outcome::{Details, HeuristicOutcome, LookUpResult, ProposalResult};
+use pactum_log_contract::{abort, branch, commit, gid};
 use pactum_test_kit::postgres::own as own_server;
 use pactum_test_kit::wait::within;
 use pactum_test_kit::{Psql as _, Sql as _};

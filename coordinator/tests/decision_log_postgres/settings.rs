@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use pactum_coordinator::decision_log::contract::{commit, gid};
 use pactum_coordinator::decision_log::postgres::{self, PostgresLog, PostgresLogOptions};
 use pactum_coordinator::decision_log::{Access, DecisionLog as _, DecisionLogError};
 use pactum_core::outcome::{LookUpResult, ProposalResult};
+use pactum_log_contract::{commit, gid};
 use pactum_test_kit::postgres::own as own_server;
 use pactum_test_kit::{Psql as _, assert_fails};
 

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pactum_coordinator::decision_log::DecisionLog as _;
-use pactum_coordinator::decision_log::contract::{abort, commit, gid};
 use pactum_coordinator::decision_log::postgres;
 use pactum_coordinator::decision_log::writer::{Answer, LogWriter, Reply, WriterConfig};
 use pactum_core::id::Incarnation;
 use pactum_core::outcome::{LookUpResult, ProposalResult};
+use pactum_log_contract::{abort, commit, gid};
 use pactum_test_kit::wait::within;
 use pactum_test_kit::{Psql as _, Sql as _, assert_fails};
 use pactum_timers::log::{IDLE_CHECK, TRY_WRITE_PERIOD};

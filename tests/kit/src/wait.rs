@@ -9,8 +9,10 @@
 use std::fmt::Debug;
 use std::time::Duration;
 
-pub use pactum_process::wait::{SOON, eventually};
 use tokio::time::{Instant, sleep, timeout};
+
+/// The limit for anything that must happen. It usually takes a few seconds at most, so that slow machines pass too.
+pub const SOON: Duration = Duration::from_mins(2);
 
 /// A type that a condition may return: `bool`, `Option` or `Result`.
 pub trait Check {
@@ -83,6 +85,18 @@ pub async fn within<C: Check>(
     // Boxing moves the polling loop to the heap, so that its size is not added to the future of every caller.
     let value = timeout(limit, Box::pin(checks)).await;
     value.unwrap_or_else(|_| panic!("waited {limit:?} in vain: {what}\nlast seen: {last_seen}"))
+}
+
+/// Like [`until`], for a spawned task.
+pub async fn eventually<T, F: Future<Output = Option<T>>>(what: &str, mut condition: impl FnMut() -> F) -> T {
+    let began = Instant::now();
+    loop {
+        if let Some(value) = condition().await {
+            return value;
+        }
+        assert!(began.elapsed() < SOON, "waited {SOON:?} in vain: {what}");
+        sleep(pause(began.elapsed())).await;
+    }
 }
 
 /// Like [`until`], but blocks the thread. It is for synchronous tests, which have no async runtime.

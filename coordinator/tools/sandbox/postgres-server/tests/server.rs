@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use pactum_postgres_server::{MysqlKind, MysqlServer, PostgresServer, ServerError, binaries};
-use pactum_process::wait;
+use pactum_test_kit::wait;
 
 fn kinds() -> Vec<String> {
     MysqlKind::under_test().iter().map(MysqlKind::to_string).chain(["PostgreSQL".to_owned()]).collect()

@@ -11,15 +11,14 @@
 //! A child ends when its standard input is closed, so it never outlives its parent. Orders are not passed as arguments,
 //! because they may contain passwords. [`halt`] lets a process kill or stop itself at an exact step.
 //!
-//! A [`Forwarder`] passes on connections between two processes. [`free_port`] reserves a port for a server. Tests
-//! [`wait`] for conditions. Unix only.
+//! A [`Forwarder`] passes on connections between two processes. [`free_port`] reserves a port for a server. Unix
+//! only.
 
 mod child;
 mod forwarder;
 mod halt;
 mod parent;
 mod port;
-pub mod wait;
 
 pub use child::{Child, send};
 pub use forwarder::{Forwarder, host_and_port};

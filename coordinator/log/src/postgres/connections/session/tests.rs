@@ -2,14 +2,24 @@
 
 use std::sync::Arc;
 
+use pactum_core::id::{Gid, Incarnation};
+use pactum_core::outcome::{LookUpResult, ProposalResult};
+use pactum_log_contract::gid;
 use pactum_postgres_server::{PgBouncer, PoolMode, PostgresServer};
 
 use super::*;
-use crate::contract::{abort, commit, gid};
 use crate::postgres::writer::PostgresWriter;
 use crate::postgres::{PostgresLog, PostgresLogOptions};
-use crate::{DecisionLog as _, DecisionWriter as _};
-use pactum_core::outcome::{LookUpResult, ProposalResult};
+use crate::{DecisionLog as _, DecisionWriter as _, Proposal};
+
+// The contract links another build of this crate, so its `Proposal` is not the one of these tests.
+fn commit(own: Incarnation, gid: Gid, number: u64) -> Proposal {
+    Proposal { record: pactum_log_contract::commit(own, gid, number).record, number }
+}
+
+fn abort(own: Incarnation, gid: Gid) -> Proposal {
+    Proposal { record: pactum_log_contract::abort(own, gid).record, number: 0 }
+}
 
 async fn open(url: &str) -> PostgresLog {
     PostgresLog::open(PostgresLogOptions::from_url(url).unwrap()).await.unwrap()

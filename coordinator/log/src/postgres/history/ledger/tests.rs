@@ -3,7 +3,10 @@
 use uuid::Uuid;
 
 use super::*;
-use crate::contract::gid;
+
+fn gid(number: u64) -> Gid {
+    Gid::from_uuid(Uuid::from_u128(number.into()))
+}
 
 fn server(timeline: u32) -> ServerIdentity {
     ServerIdentity { system: 7, timeline }

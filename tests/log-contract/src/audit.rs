@@ -4,8 +4,8 @@ use pactum_core::id::Incarnation;
 use uuid::Uuid;
 
 use super::{Log, started};
-use crate::audit::{AUDIT_TEXT_BYTES_MAX, verify};
-use crate::{AuditDraft, AuditEntry, AuditKind, AuditPage, DecisionLogError};
+use pactum_log::audit::{AUDIT_TEXT_BYTES_MAX, verify};
+use pactum_log::{AuditDraft, AuditEntry, AuditKind, AuditPage, DecisionLogError};
 
 /// The beginning of an act by a coordinator.
 pub fn beginning(incarnation: Option<Incarnation>, target: &str) -> AuditDraft {

@@ -6,7 +6,7 @@ use pactum_core::proof::History;
 use uuid::Uuid;
 
 use super::{Log, abort, commit, gid, lost, started, write_one};
-use crate::{LogEventKind, Release};
+use pactum_log::{LogEventKind, Release};
 
 const REASON: &str = "restored from last night's copy";
 
@@ -154,7 +154,7 @@ pub async fn a_record_that_stands_is_obeyed_whoever_is_in_doubt(log: Log) {
     let (own, mut writer) = started(&log).await;
     let results = writer.write(own, &[abort(dead, gid(1)), abort(dead, gid(2))]).await;
     assert_eq!(results, [lost(&committed), lost(&aborted)]);
-    let stands = |proposal: &crate::Proposal| LookUpResult::Stands(Box::new(proposal.record.clone()));
+    let stands = |proposal: &pactum_log::Proposal| LookUpResult::Stands(Box::new(proposal.record.clone()));
     let found = log.look_up(&[gid(1), gid(2)]).await.expect("a look-up answers");
     assert_eq!(found, [stands(&committed), stands(&aborted)]);
     assert_eq!(log.unrecovered_incarnations().await.expect("they are read"), [dead]);

@@ -1,10 +1,10 @@
 //! The tests that every [`DecisionLog`] must pass.
 //!
 //! Each function is named after its claim, and panics if the claim does not hold. Each needs an empty log of its own.
-//! [`decision_log_contract!`](crate::decision_log_contract) makes a test of each:
+//! [`decision_log_contract!`] makes a test of each:
 //!
 //! ```text
-//! pactum_coordinator::decision_log_contract!(async || Fixture::new().await);
+//! pactum_log_contract::decision_log_contract!(async || Fixture::new().await);
 //! ```
 //! The fixture has a method `log(&self) -> Arc<dyn DecisionLog>` and keeps alive what the log needs.
 //!
@@ -59,7 +59,7 @@ pub use listing::{
 };
 pub use notes::the_last_write_of_a_note_wins_and_a_removal_is_listed;
 
-use super::{DecisionLog, DecisionWriter, FinishUpdate, Proposal};
+use pactum_log::{DecisionLog, DecisionWriter, FinishUpdate, Proposal};
 
 /// Makes a `#[tokio::test]` of each claim. The argument is an async closure that returns a fixture.
 #[macro_export]
@@ -121,7 +121,7 @@ macro_rules! decision_log_contract {
         #[tokio::test]
         async fn $claim() {
             let fixture = ($make)().await;
-            $crate::contract::$claim(fixture.log()).await;
+            $crate::$claim(fixture.log()).await;
         }
     )*};
 }
@@ -193,7 +193,7 @@ async fn finish_through(log: &Log, incarnation: Incarnation, number: u64) {
 async fn comes_to<T, A>(log: &Log, expected: T, ask: impl Fn() -> A)
 where
     T: PartialEq + std::fmt::Debug,
-    A: Future<Output = Result<T, crate::DecisionLogError>>,
+    A: Future<Output = Result<T, pactum_log::DecisionLogError>>,
 {
     let repeats = if log.servers().is_empty() { 0 } else { 200 };
     for _ in 0..repeats {

@@ -1,7 +1,7 @@
 //! The part of the contract suite that tests notes, the small values that coordinators share through the log.
 
 use super::Log;
-use crate::notes::NoteChanges;
+use pactum_log::notes::NoteChanges;
 
 /// Checks that a later write replaces a note, and that a removed note is listed with empty content. Notes are optional, so a
 /// log that does not keep them passes.

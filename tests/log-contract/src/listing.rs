@@ -7,7 +7,7 @@ use pactum_core::outcome::{DecidedBranch, Details, HeuristicOutcome, LookUpResul
 use pactum_core::vote::Evidence;
 
 use super::{Log, abort, branch, commit, finish_through, gid, started, write_one};
-use crate::{
+use pactum_log::{
     FinishUpdate, HeuristicRecord, ListPage, Proposal, StoredState, StoredTransaction, UndecidedRecord,
 };
 
@@ -219,7 +219,7 @@ pub async fn relays_are_told_exactly_what_may_be_unfinished(log: Log) {
     log.record_finished(&update).await.expect("end records are taken in");
     // The last has no record.
     let asked = [2, 3, 10, 11, 200, 201, 1200, 5000].map(id).into();
-    let told = crate::unfinished_of(&*log, &asked).await.expect("the log is read");
+    let told = pactum_log::unfinished_of(&*log, &asked).await.expect("the log is read");
     assert_eq!(told, [3, 11, 200, 201, 1200].map(id).into());
     // A former primary has not heard of the coordinators at its successor.
     let later = [TransactionId {
@@ -227,8 +227,8 @@ pub async fn relays_are_told_exactly_what_may_be_unfinished(log: Log) {
         gid: gid(5001),
     }]
     .into();
-    assert_eq!(crate::unfinished_of(&*log, &later).await.expect("the log is read"), later);
+    assert_eq!(pactum_log::unfinished_of(&*log, &later).await.expect("the log is read"), later);
     log.doubt_all("it was restored").await.expect("it is taken in");
-    let told = crate::unfinished_of(&*log, &asked).await.expect("the log is read");
+    let told = pactum_log::unfinished_of(&*log, &asked).await.expect("the log is read");
     assert_eq!(told, [3, 11, 200, 201, 1200, 5000].map(id).into());
 }

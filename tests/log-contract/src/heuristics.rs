@@ -6,7 +6,7 @@ use pactum_core::id::{Branch, BranchId, Gid, Incarnation, TransactionId};
 use pactum_core::outcome::{Decision, HeuristicOutcome, LookUpResult, ProposalResult};
 
 use super::{Log, abort, branch, comes_to, commit, finish_through, gid, started};
-use crate::{HeuristicRecord, ListPage};
+use pactum_log::{HeuristicRecord, ListPage};
 
 fn heuristic(incarnation: Incarnation, n: u64, at: u64, outcome: HeuristicOutcome) -> HeuristicRecord {
     let branch = Branch { id: BranchId::new(at), ..branch(at % 7) };

@@ -6,7 +6,7 @@ use pactum_core::id::Gid;
 use pactum_core::outcome::{HeuristicOutcome, LookUpResult, ProposalResult};
 
 use super::{Log, abort, branch, comes_to, commit, finish_through, gid, started, write_one};
-use crate::{FinishUpdate, HeuristicRecord, ListPage, Proposal};
+use pactum_log::{FinishUpdate, HeuristicRecord, ListPage, Proposal};
 
 /// Law 7, B8; one stale gid does not fail the batch (H1).
 ///
