@@ -105,13 +105,13 @@ impl AnyProxied {
     /// Fails if the database is known to be down.
     pub fn check_available(&self) -> BoxFuture<'static, Result<(), Arc<str>>> {
         let availability = self.0.reachability();
-        Box::pin(async move { availability.check().await })
+        Box::pin(async move { availability.check().await.map_err(|outage| outage.to_string().into()) })
     }
 
     /// Returns the database's outage, once there is one.
     pub fn outage(&self) -> BoxFuture<'static, Arc<str>> {
         let availability = self.0.reachability();
-        Box::pin(async move { availability.outage().await })
+        Box::pin(async move { availability.outage().await.to_string().into() })
     }
 
     pub(crate) fn hooks(&self) -> &dyn DynResource {

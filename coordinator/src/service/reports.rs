@@ -68,10 +68,6 @@ impl ReportsService for Reports {
 }
 
 fn failure_kind(one: &v1::Waiting) -> Option<FailureKind> {
-    // Participants of 0.5 report a failure in this way.
-    if one.kind == v1::ReportKind::Database as i32 && one.concern() == v1::Concern::None {
-        return Some(FailureKind::Application);
-    }
     FailureKind::try_from(one.kind).ok().filter(|kind| *kind != FailureKind::Unspecified)
 }
 

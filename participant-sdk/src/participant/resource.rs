@@ -398,6 +398,23 @@ impl HookError {
         Self { message: message.into(), reason: None }
     }
 
+    /// The SQLSTATE with which a database of the SDK's own resources has refused, such as `42501`.
+    pub fn sqlstate(&self) -> Option<&str> {
+        self.reason.as_ref().and_then(pactum_proto::failure::sqlstate)
+    }
+
+    /// The error of a statement that the database has refused with this code.
+    pub(crate) fn with_sqlstate(self, code: &str) -> Self {
+        let reason = AbortReason::of_statement(AbortKind::LocalFailure, code, None, &self.message);
+        self.because(reason)
+    }
+
+    /// Puts these words before the message, and keeps the cause.
+    pub(crate) fn within(&self, place: &str) -> Self {
+        let reason = self.reason.as_ref().map(|reason| reason.within(place));
+        Self { message: format!("{place}: {}", self.message), reason }
+    }
+
     /// Keeps the database's error as data.
     pub(crate) fn because(self, reason: AbortReason) -> Self {
         Self { reason: Some(reason), ..self }

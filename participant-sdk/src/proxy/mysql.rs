@@ -115,7 +115,7 @@ async fn join(
     context: &Context,
     session: &mut dyn ClientSession,
 ) -> Result<(Enlistment, XaSession), JoinError> {
-    let server = inner.server().await.map_err(|error| no_connection(&error))?;
+    let server = inner.server().await.map_err(|error| BranchError::no_connection(&error))?;
     let named = Named::new(&**inner, context, false).await?;
     let (name, age) = (named.branch.name.clone(), inner.ages.begin(&named.branch.name));
     let enlistment = named.enlist(AnyProxied(Arc::<MysqlDatabase>::clone(inner)), age, context).await?;
@@ -136,10 +136,6 @@ async fn join(
     }
     enlistment.withdraw().await;
     Err(error)
-}
-
-fn no_connection(error: &HookError) -> BranchError {
-    BranchError::NoConnection(error.reason())
 }
 
 /// A lent session with an XA transaction. It outlasts the [`Enlistment`] of a branch that aborts, until it is rolled back.
@@ -183,7 +179,9 @@ impl XaSession {
         let guarded = || [self.inner.restarts.guard().as_str(), sql.as_str()].concat();
         let mut answer = bounded(session.send(&guarded())).await;
         if answer.as_ref().is_err_and(restart::is_unsettled) {
-            Box::pin(restart::settle(&self.inner)).await.map_err(|error| no_connection(&error))?;
+            Box::pin(restart::settle(&self.inner))
+                .await
+                .map_err(|error| BranchError::no_connection(&error))?;
             answer = bounded(session.send(&guarded())).await;
         }
         let answer = answer.map_err(|error| match number(&error) {
@@ -221,7 +219,7 @@ impl XaSession {
             let prepared = self.inner.prepared().await?;
             Ok(ids.iter().map(|id| prepared.iter().any(|name| name.id == *id)).collect())
         };
-        self.inner.siblings.ask(&self.name.id, look).await.map_err(|error| no_connection(&error))
+        self.inner.siblings.ask(&self.name.id, look).await.map_err(|error| BranchError::no_connection(&error))
     }
 
     /// The end of each message that ends the branch. The client's own user locks stay.

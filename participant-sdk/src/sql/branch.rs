@@ -271,7 +271,7 @@ impl<D: SqlDatabase> Branch<D> {
         });
         match handing_over.await {
             Ok(result) => result,
-            Err(_) => Err(BranchError::no_connection("the runtime is shutting down")),
+            Err(_) => Err(BranchError::runtime_stopped()),
         }
     }
 

@@ -313,7 +313,7 @@ pub(crate) async fn overrule<D: Phase2>(
             let asked = if commit { BranchPresence::Committed } else { BranchPresence::Aborted };
             Ok(confirmed(name, asked, became(database, name, execution, &anchor).await))
         }
-        Err(Failed::Refused(error)) => Err(HookError::new(format!("nothing was done: {error}"))),
+        Err(Failed::Refused(error)) => Err(error.within("nothing was done")),
         Err(Failed::Lost(_)) => Ok(BranchPresence::Unknown),
     }
 }

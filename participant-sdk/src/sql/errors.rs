@@ -36,9 +36,13 @@ pub enum BranchError {
 }
 
 impl BranchError {
-    /// `problem` may end with a SQLSTATE, as [`describe`] writes it.
-    pub(crate) fn no_connection(problem: &str) -> Self {
-        Self::NoConnection(pactum_core::spelling::read_reason(AbortKind::LocalFailure, problem))
+    pub(crate) fn no_connection(error: &HookError) -> Self {
+        Self::NoConnection(error.reason())
+    }
+
+    /// A task of the SDK was dropped with its runtime.
+    pub(crate) fn runtime_stopped() -> Self {
+        Self::no_connection(&HookError::new("the runtime is shutting down"))
     }
 
     pub(crate) fn not_begun(problem: &str) -> Self {

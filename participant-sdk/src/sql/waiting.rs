@@ -68,6 +68,13 @@ impl CatchUpWait<'_> {
     /// Waits until the awaited branches have ended. Returns how long that took, which is zero in the usual case that
     /// there were none.
     pub(crate) async fn run(self) -> Result<Duration, CatchUpError> {
+        let resource = self.database.resource().clone();
+        let waited = self.run_while_listed().await;
+        waited.map_err(|error| CatchUpError::Database { resource, problem: error.to_string() })?
+    }
+
+    /// The same, but the outer error is the database's own, if it does not list its prepared branches.
+    async fn run_while_listed(self) -> Result<Result<Duration, CatchUpError>, HookError> {
         let (began, mut commits) = (Instant::now(), self.database.backlog().commits());
         let mut awaited = Awaited::clone(&*self.look(began).await?);
         let (mut waited, mut next_review) = (Duration::ZERO, began);
@@ -76,16 +83,18 @@ impl CatchUpWait<'_> {
             // A review asks the coordinators whether the program really must wait for each branch. Do that only once a
             // branch has been prepared for a while, because most commits finish faster than a review.
             if Instant::now() >= next_review && awaited.values().any(lingers) {
-                Box::pin(self.review(&mut awaited, began)).await?;
+                if let Err(behind) = Box::pin(self.review(&mut awaited, began)).await {
+                    return Ok(Err(behind));
+                }
                 next_review = Instant::now() + CATCH_UP_LINGERS.get();
             }
             if awaited.is_empty() {
-                return Ok(waited);
+                return Ok(Ok(waited));
             }
 
             tokio::select! {
                 biased;
-                () = forget_committed(&mut awaited, &mut commits) => return Ok(began.elapsed()),
+                () = forget_committed(&mut awaited, &mut commits) => return Ok(Ok(began.elapsed())),
                 () = pause(began) => {}
             }
 
@@ -170,21 +179,18 @@ impl CatchUpWait<'_> {
         });
     }
 
-    async fn look(&self, began: Instant) -> Result<Entries, CatchUpError> {
+    async fn look(&self, began: Instant) -> Result<Entries, HookError> {
         let ask = |ids: Vec<TransactionId>, with_branches| async move {
             decided(self.coordinators, &ids, with_branches).await
         };
         let availability = self.database.reachability();
-        let problem = loop {
+        loop {
             let looking = Box::pin(self.database.backlog().look(|| self.prepared(), ask));
-            match availability.unless_down(looking).await {
-                Ok(Ok(entries)) => return Ok(entries),
-                Ok(Err(_)) if began.elapsed() < self.limit() => pause(began).await,
-                Ok(Err(error)) => break error.to_string(),
-                Err(outage) => break outage.to_string(),
+            match availability.unless_down(looking).await? {
+                Err(_) if began.elapsed() < self.limit() => pause(began).await,
+                listed => return listed,
             }
-        };
-        Err(CatchUpError::Database { resource: self.database.resource().clone(), problem })
+        }
     }
 
     /// How long to wait before failing, unless a known outage ends the wait earlier.

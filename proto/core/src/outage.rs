@@ -62,7 +62,7 @@ impl Outages {
 }
 
 /// Builds the message for the outage of a resource.
-pub fn describe(resource: &ResourceName, problem: &str) -> Arc<str> {
+fn describe(resource: &ResourceName, problem: &str) -> Arc<str> {
     format!("{resource} is down: {problem}").into()
 }
 

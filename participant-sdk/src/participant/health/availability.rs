@@ -11,6 +11,7 @@ use tokio::sync::{Notify, watch};
 use super::failures::Failures;
 use super::probes::HealthProbes;
 use crate::context::Context;
+use crate::participant::resource::HookError;
 use crate::transport::patience::Patience;
 
 /// The availability of each resource of one participant.
@@ -43,9 +44,9 @@ pub struct Availability {
 
 #[derive(Debug, Default)]
 pub(in crate::participant) struct AvailabilityState {
-    /// A sentence that names the resource and its problem. It is set once pings have failed for long enough to count as
+    /// An error that names the resource and its problem. It is set once pings have failed for long enough to count as
     /// an outage.
-    pub(in crate::participant) outage: Option<Arc<str>>,
+    pub(in crate::participant) outage: Option<HookError>,
     /// Whether pings hang, as opposed to being refused.
     pub(in crate::participant) is_silent: bool,
     pub(in crate::participant) failed_pings: u64,
@@ -57,7 +58,7 @@ impl Availability {
     /// If the resource has stopped answering, a ping is always under way and ends the outage when the answer comes. If
     /// the resource refuses connections, this asks for a fresh ping first, which costs little because a refusal is
     /// quick.
-    pub(crate) async fn check(&self) -> Result<(), Arc<str>> {
+    pub(crate) async fn check(&self) -> Result<(), HookError> {
         if self.state.borrow().outage.is_none() {
             return Ok(());
         }
@@ -74,8 +75,8 @@ impl Availability {
         outage.map_or(Ok(()), Err)
     }
 
-    /// Waits until the resource is down, and returns the outage's message.
-    pub(crate) async fn outage(&self) -> Arc<str> {
+    /// Waits until the resource is down, and returns the outage.
+    pub(crate) async fn outage(&self) -> HookError {
         let mut changes = self.state.subscribe();
         loop {
             // This cannot fail, because `self` holds the sender.
@@ -87,7 +88,7 @@ impl Availability {
     }
 
     /// Runs `work`, and drops it if the resource is down or goes down.
-    pub(crate) async fn unless_down<T>(&self, work: impl Future<Output = T>) -> Result<T, Arc<str>> {
+    pub(crate) async fn unless_down<T>(&self, work: impl Future<Output = T>) -> Result<T, HookError> {
         self.check().await?;
         tokio::select! {
             biased;

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{join, join_all};
-use pactum_core::outage::describe;
 use pactum_proto::v1;
 use pactum_proto::v1::outages_service_client::OutagesServiceClient;
 use pactum_timers::sdk::{PING_INTERVAL, PING_TIME_MAX, PING_USUAL, REPORT_ANSWER};
@@ -20,6 +19,7 @@ use super::availability::Availability;
 use super::checks::cannot_take_part;
 use crate::participant::erased::DynResource;
 use crate::participant::hooks::caught;
+use crate::participant::resource::HookError;
 use crate::participant::state::ParticipantState;
 
 /// The shortest pause after a failed ping. Each waiting request asks for a fresh ping, and without this pause they
@@ -56,7 +56,7 @@ async fn watch_over(resource: &dyn DynResource, shared: &ParticipantState) {
         reports.extend(pinger.availability.health_probes.problem().map(|it| cannot_take_part(resource, &it)));
         timeout(PING_USUAL.get(), shared.connections.report(shared.instance, reports)).await.ok();
 
-        let problem = watch::Sender::new(String::from(NO_ANSWER));
+        let problem = watch::Sender::new(HookError::new(NO_ANSWER));
         tokio::select! {
             biased;
             () = pinger.ping_until_answered(&problem) => pinger.end_outage().await,
@@ -66,7 +66,7 @@ async fn watch_over(resource: &dyn DynResource, shared: &ParticipantState) {
 }
 
 impl Pinger<'_> {
-    async fn ping_until_answered(&self, problem: &watch::Sender<String>) {
+    async fn ping_until_answered(&self, problem: &watch::Sender<HookError>) {
         let state = &self.availability.state;
         loop {
             let mut ping = pin!(timeout(PING_TIME_MAX.get(), caught(self.resource.check_reachable())));
@@ -82,8 +82,8 @@ impl Pinger<'_> {
                 // The resource has answered, or the ping's own code has panicked. A panic does not show that the
                 // resource is down.
                 Ok(Ok(Ok(())) | Err(_)) => return,
-                Ok(Ok(Err(error))) => error.to_string(),
-                Err(_elapsed) => String::from(NO_ANSWER),
+                Ok(Ok(Err(error))) => error,
+                Err(_elapsed) => HookError::new(NO_ANSWER),
             });
             state.send_modify(|state| state.failed_pings += 1);
 
@@ -95,19 +95,19 @@ impl Pinger<'_> {
     }
 
     /// Waits until the patience is over. Then declares the outage, and repeats the report until this future is dropped.
-    async fn declare_outage(&self, problem: &watch::Sender<String>) -> ! {
+    async fn declare_outage(&self, problem: &watch::Sender<HookError>) -> ! {
         let resource = self.resource.name();
         self.shared.availabilities.patience.run_out().await;
-        tracing::warn!(%resource, problem = *problem.borrow(), "a resource is down: requests that need it fail at once. The setting `patience` lets them wait longer");
+        tracing::warn!(%resource, problem = problem.borrow().to_string(), "a resource is down: requests that need it fail at once. The setting `patience` lets them wait longer");
 
         loop {
             let problem = problem.borrow().clone();
-            let outage = describe(resource, &problem);
-            self.availability.state.send_modify(|state| state.outage = Some(Arc::clone(&outage)));
-            self.report(&problem).await;
+            let outage = problem.within(&format!("{resource} is down"));
+            self.availability.state.send_modify(|state| state.outage = Some(outage.clone()));
+            self.report(&problem.to_string()).await;
             // Interrupt the transactions only after the report. When they abort, the coordinator then knows that it
             // need not wait for this resource.
-            self.availability.interrupt_users(&outage);
+            self.availability.interrupt_users(&outage.to_string());
             sleep(REPORT_INTERVAL).await;
         }
     }

@@ -175,7 +175,7 @@ async fn as_its_owner(mut control: Control, name: &PreparedName, verb: Verb) -> 
         return Err(Failed::Refused(HookError::new(format!(
             "{name} was prepared by a role that has been dropped (SQLSTATE 42501): only a superuser may end it. \
              Run `pactum branch finish` as one, for this database"
-        ))));
+        )).with_sqlstate("42501")));
     };
     let owner = Identifier::new(&owner);
     let done = bounded(async {
@@ -196,7 +196,7 @@ async fn as_its_owner(mut control: Control, name: &PreparedName, verb: Verb) -> 
             Err(Failed::Refused(HookError::new(format!(
                 "{name} was prepared by role {owner}, but {login} may not act as it (SQLSTATE 42501): {cure}; or \
                  end the branch as a superuser by `pactum branch finish`"
-            ))))
+            )).with_sqlstate("42501")))
         }
         Err(error) => {
             let failed = unsettled(&format!("{} of {name} as {owner}", text(verb)), &error);

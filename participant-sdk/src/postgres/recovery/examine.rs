@@ -202,25 +202,12 @@ impl PreparedRow {
 
 /// Reads the prepared branches in the order of the rows. Leaves out those that have ended meanwhile.
 async fn held(session: &mut PgConnection, rows: &[PgRow]) -> Result<Vec<PreparedRow>, sqlx::Error> {
-    let still = listing::still_prepared(session, rows).await?;
     let mut all = Vec::with_capacity(rows.len());
-    for row in rows {
-        if !still.contains(row.try_get::<&str, _>(0)?) {
-            continue;
-        }
-        // Not a name that Pactum wrote.
-        let Ok(name) = row.try_get::<String, _>(0)?.parse() else {
-            continue;
-        };
-        let (low, next): (String, String) = (row.try_get(1)?, row.try_get(2)?);
-        let columns: [String; 3] = [row.try_get(3)?, row.try_get(4)?, row.try_get(5)?];
-        let anchor = Anchor::from_columns(&columns[0], &columns[1], &columns[2])
-            .ok_or_else(|| sqlx::Error::Protocol(format!("unreadable identity {columns:?}")))?;
-        let xid = evidence::xid_of(&low, &next)?;
+    for (branch, xid, row) in listing::read_prepared(session, rows).await? {
         all.push(PreparedRow {
-            name,
+            name: branch.name,
             xid,
-            evidence: evidence::evidence(xid, &anchor),
+            evidence: branch.evidence,
             prepared_for: seconds(row.try_get(6)?),
             // Negative only if the server believes that the xid is in the future.
             pinned: u64::try_from(row.try_get::<i64, _>(7)?).unwrap_or(0),

@@ -35,27 +35,33 @@ pub(crate) async fn recover(
         .bind(prefix)
         .fetch_all(control.session())
         .await?;
-        let still = still_prepared(control.session(), &rows).await?;
-        let mut found = Vec::with_capacity(rows.len());
-        for row in rows {
-            if !still.contains(row.try_get::<&str, _>(0)?) {
-                continue;
-            }
-            // Not a name that Pactum wrote.
-            let Ok(name) = row.try_get::<String, _>(0)?.parse() else {
-                continue;
-            };
-            let (low, next): (String, String) = (row.try_get(1)?, row.try_get(2)?);
-            let columns: [String; 3] = [row.try_get(3)?, row.try_get(4)?, row.try_get(5)?];
-            let anchor = Anchor::from_columns(&columns[0], &columns[1], &columns[2])
-                .ok_or_else(|| sqlx::Error::Protocol(format!("unreadable identity {columns:?}")))?;
-            let xid = evidence::xid_of(&low, &next)?;
-            found.push(PreparedBranch { name, evidence: evidence::evidence(xid, &anchor) });
-        }
-        Ok(found)
+        let found = read_prepared(control.session(), &rows).await?;
+        Ok(found.into_iter().map(|(branch, ..)| branch).collect())
     };
     let found = bounded(scan).await;
     control.conclude(found, "scanning for prepared branches").map_err(HookError::from)
+}
+
+/// Reads rows that begin with the columns of the query in [`recover`]. Returns each branch with its xid and its row, and
+/// leaves out those that have ended meanwhile.
+pub(super) async fn read_prepared<'r>(
+    session: &mut PgConnection,
+    rows: &'r [PgRow],
+) -> Result<Vec<(PreparedBranch, u64, &'r PgRow)>, sqlx::Error> {
+    let still = still_prepared(session, rows).await?;
+    let mut found = Vec::with_capacity(rows.len());
+    for row in rows {
+        let name: &str = row.try_get(0)?;
+        // A name that does not parse is not Pactum's.
+        let (true, Ok(name)) = (still.contains(name), name.parse()) else { continue };
+        let (low, next): (String, String) = (row.try_get(1)?, row.try_get(2)?);
+        let columns: [String; 3] = [row.try_get(3)?, row.try_get(4)?, row.try_get(5)?];
+        let anchor = Anchor::from_columns(&columns[0], &columns[1], &columns[2])
+            .ok_or_else(|| sqlx::Error::Protocol(format!("unreadable identity {columns:?}")))?;
+        let xid = evidence::xid_of(&low, &next)?;
+        found.push((PreparedBranch { name, evidence: evidence::evidence(xid, &anchor) }, xid, row));
+    }
+    Ok(found)
 }
 
 /// Which of these names are still prepared.
@@ -63,10 +69,7 @@ pub(crate) async fn recover(
 /// The server lists the prepared transactions first, and reads each xid only when it returns the row. If a
 /// transaction has ended in between, the row shows the xid of another one (`pg_prepared_xact` in
 /// `twophase.c`). If a second query still shows the name, the first row was correct.
-pub(crate) async fn still_prepared(
-    session: &mut PgConnection,
-    rows: &[PgRow],
-) -> Result<BTreeSet<String>, sqlx::Error> {
+async fn still_prepared(session: &mut PgConnection, rows: &[PgRow]) -> Result<BTreeSet<String>, sqlx::Error> {
     if rows.is_empty() {
         return Ok(BTreeSet::new());
     }

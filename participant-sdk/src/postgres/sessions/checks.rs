@@ -73,7 +73,7 @@ const TRIAL: &str = ", pg_catalog.pg_logical_emit_message(true, 'pactum', 'probe
 /// The hook `check`.
 pub(crate) async fn check(inner: &PostgresDatabase) -> Result<Registration, HookError> {
     let found = inner.follower.found().await;
-    found.map_err(|error| HookError::new(format!("resource {}: {}", inner.name, describe(&error))))?;
+    found.map_err(|error| unsettled(&format!("resource {}", inner.name), &error))?;
     // Once: it takes new connections, and this runs before each attach. `connections.rs` notices a later change.
     if inner.passed.get().is_none() {
         pooler::check::<PgConnection>(&inner.name, &inner.own.connect_options()).await?;

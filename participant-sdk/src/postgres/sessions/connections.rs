@@ -17,7 +17,7 @@ use crate::postgres::declared::session_state;
 use crate::postgres::owned;
 use crate::postgres::owned::statements::Facts;
 use crate::sql::connections;
-use crate::sql::errors::{describe, unsettled};
+use crate::sql::errors::{describe, local_failure, unsettled};
 
 pub(crate) type Connections = connections::Connections<PostgresSetup>;
 pub(crate) type Control = connections::Control<PostgresSetup>;
@@ -214,6 +214,7 @@ impl connections::SessionSetup for PostgresSetup {
              Run CREATE ROLE {owner} if it is missing, and GRANT {owner} TO {login}",
             describe(error)
         ))
+        .because(local_failure(error))
     }
 
     fn is_lost(error: &sqlx::Error) -> bool {

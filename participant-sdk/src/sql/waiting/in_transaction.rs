@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use pactum_core::vote::{AbortCause, AbortKind, AbortReason};
 use tokio::time::timeout_at;
 
-use super::{CatchUpError, CatchUpWait};
+use super::CatchUpWait;
 use crate::context::Context;
 use crate::context::borrows::HeldDatabase;
 use crate::context::visibility::Used;
@@ -30,8 +30,7 @@ pub(crate) async fn catch_up<D: SqlDatabase>(
     // Other requests share the queries of this wait. A separate task keeps those queries running even if this future is
     // dropped or no longer polled.
     let waiting = tokio::spawn(wait(Arc::clone(database), context, used));
-    let stopped = || BranchError::no_connection("the runtime is shutting down");
-    waiting.await.unwrap_or_else(|_| Err(stopped()))?;
+    waiting.await.unwrap_or_else(|_| Err(BranchError::runtime_stopped()))?;
     context.caught_up(database.name(), clock);
     Ok(true)
 }
@@ -56,10 +55,10 @@ pub(crate) fn wait<D: SqlDatabase>(
     Box::pin(async move {
         let enlister = database.enlister().ok_or(BranchError::NotStarted)?;
         let wait = CatchUpWait { coordinators: &enlister, database: &*database, used: Some(used) };
-        match timeout_at(deadline, wait.run()).await {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(CatchUpError::Database { problem, .. })) => Err(BranchError::no_connection(&problem)),
-            Ok(Err(behind)) => {
+        match timeout_at(deadline, wait.run_while_listed()).await {
+            Ok(Ok(Ok(_))) => Ok(()),
+            Ok(Err(unlisted)) => Err(BranchError::no_connection(&unlisted)),
+            Ok(Ok(Err(behind))) => {
                 Err(BranchError::Ended(AbortReason::caused_by(AbortCause::Outage, &behind.to_string())))
             }
             Err(_elapsed) => Err(BranchError::DeadlinePassed),

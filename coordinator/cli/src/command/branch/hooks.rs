@@ -17,8 +17,8 @@ const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(200);
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Hooks {
     pub(super) limit: Duration,
-    /// What the text of a hook's error means.
-    pub(super) trouble: fn(String) -> Trouble,
+    /// What a hook's error means.
+    pub(super) trouble: fn(&HookError) -> Trouble,
     /// Whether a refusal may pass, so that the order is repeated.
     pub(super) refusals_pass: bool,
 }
@@ -30,7 +30,7 @@ impl Hooks {
         hook: impl Future<Output = Result<T, HookError>>,
     ) -> Result<T, Trouble> {
         match tokio::time::timeout(self.limit, hook).await {
-            Ok(answer) => answer.map_err(|error| (self.trouble)(error.to_string())),
+            Ok(answer) => answer.map_err(|error| (self.trouble)(&error)),
             Err(_elapsed) => Err(Trouble::late(self.limit)),
         }
     }

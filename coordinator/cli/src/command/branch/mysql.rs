@@ -83,7 +83,7 @@ impl Mysql {
         // At MariaDB the session that prepared a branch may be about to end.
         let hooks = Hooks {
             limit,
-            trouble: |text| Trouble::Refused { code: String::new(), text },
+            trouble: |error| Trouble::Refused { code: String::new(), text: error.to_string() },
             refusals_pass: true,
         };
         let mysql = Self { pool, resource, hooks, name, unseen: None };

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use pactum::__private::evidence;
-use pactum::resource::PreparedBranch;
+use pactum::resource::{HookError, PreparedBranch};
 use pactum::{PostgresResource, Resource as _};
 use pactum_coordinator::config::LogUrl;
 use pactum_core::id::{Cluster, PreparedName};
@@ -66,9 +66,10 @@ fn trouble(error: &sqlx::Error) -> Trouble {
 
 /// What an error of the resource means. It is a refusal if the server has named a cause, except that another session is
 /// ending the branch (55000) or that the server stops or starts (57P).
-fn of_resource(text: String) -> Trouble {
-    match text.rsplit_once("(SQLSTATE ") {
-        Some((_, code)) if !code.starts_with("55000") && !code.starts_with("57P") => {
+fn of_resource(error: &HookError) -> Trouble {
+    let text = error.to_string();
+    match error.sqlstate() {
+        Some(code) if code != "55000" && !code.starts_with("57P") => {
             Trouble::Refused { code: String::new(), text }
         }
         Some(_) | None => Trouble::Lost(text),
