@@ -53,7 +53,7 @@ use self::connections::answer::SessionError;
 use self::connections::control::Control;
 pub use self::connections::credentials::Credentials;
 use self::connections::locks::Exclusive;
-use self::connections::session::{Commits, ServerState, Session};
+use self::connections::session::{Commits, Session, SharedState};
 use self::history::ledger::Ledger;
 pub use self::history::restoring::{Restored, is_unused_since_restore, settle_restored};
 use self::migration::not_ready_if_denied;
@@ -72,7 +72,7 @@ use super::{
 /// The decision log in PostgreSQL.
 #[derive(Debug)]
 pub struct PostgresLog {
-    server: Arc<ServerState>,
+    server: Arc<SharedState>,
     cluster: Cluster,
     is_declared_durable: bool,
     forced: Arc<Control>,
@@ -115,7 +115,7 @@ impl PostgresLog {
             Ok((session, options))
         };
         let (mut session, primary) = hosts.first(connect).await?;
-        let server = Arc::new(ServerState {
+        let server = Arc::new(SharedState {
             hosts,
             limit: answer_limit,
             standbys_min,

@@ -354,7 +354,7 @@ impl Shared {
     async fn watch(self: Arc<Self>) {
         loop {
             sleep(LOOK_EVERY.get()).await;
-            tokio::join!(self.look(), self.servers.visit_next());
+            tokio::join!(self.look(), self.servers.query_next());
             if let Some(cluster) = self.cluster() {
                 self.servers.find_orphans(&cluster).await;
             }

@@ -5,12 +5,12 @@
 //!
 //! * A budget of connections.
 //! * An *overview*: one session reads which databases have prepared branches, or waits for locks. A database that has none
-//!   answers its hooks from that. All others get a *visit*: the hook runs on a session of their own, as for any resource.
+//!   answers its hooks from that. All others get a *direct query*: the hook runs on a session of their own, as for any resource.
 //!
-//! An overview never answers a question that came after it was begun. Whatever it leaves in doubt leads to a visit. If a server
-//! has only a few databases, each question is a visit.
+//! An overview never answers a question that came after it was begun. Whatever it leaves in doubt leads to a direct query. If a server
+//! has only a few databases, each question is a direct query.
 //!
-//! `servers` groups the databases, `tenant` has what is known of one, and `idle_hooks` chooses between overview and visit.
+//! `servers` groups the databases, `tenant` has what is known of one, and `idle_hooks` chooses between overview and direct query.
 
 pub(super) mod idle_hooks;
 mod orphans;

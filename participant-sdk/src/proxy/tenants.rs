@@ -2,7 +2,7 @@
 
 use futures::future::BoxFuture;
 use pactum_core::id::{Cluster, Gid};
-use pactum_timers::sdk::{TIDY_PERIOD_MAX, VISIT_TRUSTED};
+use pactum_timers::sdk::{DIRECT_QUERY_TRUSTED, TIDY_PERIOD_MAX};
 
 use super::AnyProxied;
 use super::postgres::ProxiedResource;
@@ -48,14 +48,15 @@ impl ProxiedResource {
         self.inner.tenant.get().is_some_and(|tenant| tenant.is_one_of_many())
     }
 
-    /// Tries its own login, if it is a database that is seldom visited and was not lately. A branch that joins next finds a
+    /// Tries its own login, if it is a database that is seldom queried directly and was not lately. A branch that joins next finds a
     /// session that can end it.
     pub fn try_login(&self) -> BoxFuture<'_, Result<(), HookError>> {
         Box::pin(async move {
             let Some(tenant) = self.inner.tenant.get().filter(|it| it.server().has_many()) else {
                 return Ok(());
             };
-            let is_recent = tenant.state().visited.is_some_and(|at| at.elapsed() < VISIT_TRUSTED.get());
+            let is_recent =
+                tenant.state().queried_at.is_some_and(|at| at.elapsed() < DIRECT_QUERY_TRUSTED.get());
             let has_session = tenant.phase_two.was_used_within(TIDY_PERIOD_MAX.get() / 2);
             if is_recent && has_session && tenant.home().is_some() {
                 Ok(())
@@ -92,8 +93,8 @@ impl ProxiedResource {
         })
     }
 
-    /// Makes the next scan visit it, as after a new login.
-    pub fn visit_soon(&self) {
+    /// Makes the next scan query it directly, as after a new login.
+    pub fn query_soon(&self) {
         if let Some(tenant) = self.inner.tenant.get() {
             tenant.state().place = "".into();
         }

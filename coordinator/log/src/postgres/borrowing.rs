@@ -12,7 +12,7 @@ use pactum_core::id::Incarnation;
 use pactum_core::outcome::ProposalResult;
 
 use super::connections::control::Control;
-use super::connections::session::ServerState;
+use super::connections::session::SharedState;
 use super::member::has_code;
 use super::writer::{Detached, PostgresWriter};
 use crate::causes::chain;
@@ -33,7 +33,7 @@ impl BorrowingWriter {
     /// Opens a writer, and tests that the log accepts writes. The test uses a new connection if the server has room for one,
     /// because the server's settings are checked only when a connection is opened.
     pub(super) async fn open(
-        server: &Arc<ServerState>,
+        server: &Arc<SharedState>,
         forced: &Arc<Control>,
     ) -> Result<Self, DecisionLogError> {
         let needs_check =

@@ -9,7 +9,7 @@ use sqlx::postgres::PgRow;
 use uuid::Uuid;
 
 use super::connections::answer::SessionError;
-use super::connections::session::{ServerState, Session};
+use super::connections::session::{Session, SharedState};
 use super::history::doubt;
 use super::rows::{self, get};
 use super::sql;
@@ -18,7 +18,7 @@ use crate::{DecisionLogError, IncarnationView, LogView};
 /// See [`DecisionLog::heartbeat`](super::DecisionLog::heartbeat). Also returns the log's [place](pactum_guards::place).
 pub(super) async fn beat(
     session: &mut Session,
-    server: Arc<ServerState>,
+    server: Arc<SharedState>,
     incarnation: Incarnation,
 ) -> Result<(LogView, String), DecisionLogError> {
     let mut found = read_beat(session, incarnation).await?;

@@ -17,14 +17,14 @@ use pactum_core::id::TransactionId;
 use pactum_core::outcome::ProposalResult;
 use pactum_guards::last_branch::{Arguments, Insert, LastBranch, LastBranches};
 
-use super::connections::session::ServerState;
+use super::connections::session::SharedState;
 use super::writer::written;
 use crate::Proposal;
 use crate::codec::DecisionColumns;
 
 /// See [`DecisionLog::write_in_branch`](crate::DecisionLog::write_in_branch).
 pub(super) async fn write(
-    server: &ServerState,
+    server: &SharedState,
     branches: &LastBranches,
     proposal: &Proposal,
 ) -> ProposalResult {
@@ -48,7 +48,7 @@ pub(super) async fn write(
 }
 
 async fn commit(
-    server: &ServerState,
+    server: &SharedState,
     id: TransactionId,
     branch: Box<dyn LastBranch>,
     insert: Insert,

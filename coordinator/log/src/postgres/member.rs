@@ -272,7 +272,7 @@ impl PostgresLog {
     }
 }
 
-impl super::connections::session::ServerState {
+impl super::connections::session::SharedState {
     async fn prepare(&self) -> Result<(), DecisionLogError> {
         let connect = async |options: sqlx::postgres::PgConnectOptions| {
             let mut session =

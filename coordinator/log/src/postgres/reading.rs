@@ -5,7 +5,7 @@ use std::sync::Arc;
 use pactum_core::id::{Gid, Incarnation};
 use pactum_core::outcome::LookUpResult;
 
-use super::connections::session::{ServerState, Session};
+use super::connections::session::{Session, SharedState};
 use super::rows::{self, get};
 use super::{sql, uuids};
 use crate::row::{self, Row};
@@ -18,7 +18,7 @@ const NEAR_PAGES: i64 = 4;
 /// Looks up each gid, and returns the results in the same order.
 pub(super) async fn look_up(
     session: &mut Session,
-    server: Arc<ServerState>,
+    server: Arc<SharedState>,
     asked: Vec<Gid>,
 ) -> Result<Vec<LookUpResult>, DecisionLogError> {
     let found = session.rows(sqlx::query(sql::LOOK_UP).bind(uuids(&asked))).await?;

@@ -28,7 +28,7 @@ use pactum_timers::log::TRY_WRITE_PERIOD;
 use uuid::Uuid;
 
 use super::connections::answer::{SessionError, watch};
-use super::connections::session::{Commits, ServerState, Session};
+use super::connections::session::{Commits, Session, SharedState};
 use super::history::ledger::{Era, Written};
 use super::rows::{self, get};
 use super::sql;
@@ -104,7 +104,7 @@ FROM pactum.log_state s LEFT JOIN pactum.decisions d ON d.gid = ANY ($1)";
 /// The writer of one lane.
 #[derive(Debug)]
 pub(crate) struct PostgresWriter {
-    server: Arc<ServerState>,
+    server: Arc<SharedState>,
     pub(super) session: Session,
     era: Era,
     problem: Option<WriterProblem>,
@@ -117,7 +117,7 @@ pub(crate) struct PostgresWriter {
 /// What a writer keeps while it has no connection (`borrowing.rs`).
 #[derive(Debug)]
 pub(super) struct Detached {
-    server: Arc<ServerState>,
+    server: Arc<SharedState>,
     era: Era,
     written: Instant,
 }
@@ -142,13 +142,13 @@ struct Answers {
 
 impl PostgresWriter {
     /// Opens a connection and tries a write on it.
-    pub(super) async fn open(server: Arc<ServerState>) -> Result<Self, DecisionLogError> {
+    pub(super) async fn open(server: Arc<SharedState>) -> Result<Self, DecisionLogError> {
         let session = server.session(Commits::Forced).await?;
         Self::on(server, session).await
     }
 
     /// Tries a write on a forced connection.
-    pub(super) async fn on(server: Arc<ServerState>, mut session: Session) -> Result<Self, DecisionLogError> {
+    pub(super) async fn on(server: Arc<SharedState>, mut session: Session) -> Result<Self, DecisionLogError> {
         server.is_pooled.store(false, Ordering::Relaxed);
         server.check_standbys(&session)?;
         server.is_short.store(false, Ordering::Relaxed);

@@ -280,17 +280,17 @@ timers! {
     /// The least time between two overviews of a server. All who ask meanwhile share the next one.
     OVERVIEW_GAP = Duration::from_millis(100);
 
-    /// How long a database waits for its turn to be visited. This leaves its check the time to connect.
-    VISIT_QUEUE_MAX = Duration::from_secs(4);
+    /// How long a database waits for its turn to be queried directly. This leaves its check the time to connect.
+    DIRECT_QUERY_QUEUE_MAX = Duration::from_secs(4);
 
     /// The same if an operator waits, whose coordinator gives up after 2 s.
-    VISIT_QUEUE_OF_OPERATOR = Duration::from_millis(500);
+    DIRECT_QUERY_QUEUE_OF_OPERATOR = Duration::from_millis(500);
 
-    /// How long a visit that has failed again keeps its turn. This limits the failed logins at a server.
-    VISIT_FAILED_PAUSE = Duration::from_millis(250);
+    /// How long a direct query that has failed again keeps its turn. This limits the failed logins at a server.
+    DIRECT_QUERY_FAILED_PAUSE = Duration::from_millis(250);
 
-    /// For how long a visit shows that the gateway's own login works.
-    VISIT_TRUSTED = Duration::from_secs(10);
+    /// For how long a direct query shows that the gateway's own login works.
+    DIRECT_QUERY_TRUSTED = Duration::from_secs(10);
 
     /// After this time, operators are shown a new message if it still waits in its outbox.
     OUTBOX_SETTLED = Duration::from_secs(3);

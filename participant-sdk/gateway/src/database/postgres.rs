@@ -81,7 +81,7 @@ impl Postgres {
         self.resource
             .own_pool()
             .set_connect_options(login.ok_or_else(|| DatabaseError::Moved(self.name().to_owned()))?);
-        self.resource.visit_soon();
+        self.resource.query_soon();
         Ok(())
     }
 

@@ -1,7 +1,7 @@
 //! The hooks that are also called while a database is idle. A tenant answers them from an overview if it can.
 
 use pactum_core::id::PreparedName;
-use pactum_timers::sdk::{SCAN_TIMEOUT, VISIT_QUEUE_MAX, VISIT_QUEUE_OF_OPERATOR};
+use pactum_timers::sdk::{DIRECT_QUERY_QUEUE_MAX, DIRECT_QUERY_QUEUE_OF_OPERATOR, SCAN_TIMEOUT};
 use tokio::time::Instant;
 
 use super::orphans;
@@ -22,23 +22,23 @@ pub(crate) async fn check(inner: &PostgresDatabase) -> Result<Registration, Hook
         return Ok(registration);
     }
     tenant.state().checked = None;
-    let turn = tenant.turn_within(VISIT_QUEUE_MAX.get(), false).await?;
-    let registration = tenant.visit(turn, checking()).await?;
+    let turn = tenant.turn_within(DIRECT_QUERY_QUEUE_MAX.get(), false).await?;
+    let registration = tenant.query_directly(turn, checking()).await?;
     let checked = tenant.home().map(|home| (home, registration.clone()));
     let mut state = tenant.state();
     (state.checked, state.found_fit) = (checked, Some(Instant::now()));
     Ok(registration)
 }
 
-/// The hook `why_unfit`. One of many databases is checked again only after a visit: because it has work, because the overview
+/// The hook `why_unfit`. One of many databases is checked again only after a direct query: because it has work, because the overview
 /// shows a change, or in rotation.
 pub(crate) async fn why_unfit(inner: &PostgresDatabase) -> Result<Option<String>, HookError> {
     let checking = || Box::pin(checks::why_unfit(inner));
     let Some(tenant) = inner.tenant.get().filter(|tenant| tenant.is_one_of_many()) else {
         return checking().await;
     };
-    let visited = tenant.state().visited;
-    if tenant.state().found_fit >= visited {
+    let queried_at = tenant.state().queried_at;
+    if tenant.state().found_fit >= queried_at {
         return Ok(None);
     }
 
@@ -93,7 +93,7 @@ async fn scan_if_needed(inner: &PostgresDatabase, prefix: &str) -> Result<Vec<Pr
         return Ok(Vec::new());
     }
     let turn = tenant.turn_within(SCAN_TIMEOUT.get() * 2 / 3, has_branches == Some(true)).await?;
-    tenant.visit(turn, Box::pin(scan(inner, prefix))).await
+    tenant.query_directly(turn, Box::pin(scan(inner, prefix))).await
 }
 
 async fn scan(inner: &PostgresDatabase, prefix: &str) -> Result<Vec<PreparedBranch>, HookError> {
@@ -139,8 +139,8 @@ async fn examine_if_needed(
         }
         examining().await?
     } else {
-        let turn = tenant.turn_within(VISIT_QUEUE_OF_OPERATOR.get(), false).await?;
-        tenant.visit(turn, examining()).await?
+        let turn = tenant.turn_within(DIRECT_QUERY_QUEUE_OF_OPERATOR.get(), false).await?;
+        tenant.query_directly(turn, examining()).await?
     };
     if wants_problems {
         let outbox = &mut tenant.state().outbox;

@@ -1,7 +1,7 @@
 //! Groups a gateway's databases by the PostgreSQL server that they are on, and holds what the databases of one server
 //! share: the connection limits, the pings and the overview.
 //!
-//! The *overview* is one query that tells which databases of a server have prepared branches or lock waits. A *visit*
+//! The *overview* is one query that tells which databases of a server have prepared branches or lock waits. A *direct query*
 //! runs a hook on a session of the database itself. See `tenants.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,9 +32,9 @@ const FEW: usize = 3;
 const PHASE_TWO_MAX: usize = 16;
 const MONITORING_MAX: usize = 6;
 
-/// How many background visits may run on a server at once. The limits are low so that most connections stay free for
+/// How many background direct queries may run on a server at once. The limits are low so that most connections stay free for
 /// finishing branches.
-const VISITS_MAX: usize = 4;
+const DIRECT_QUERIES_MAX: usize = 4;
 const RETRIES_MAX: usize = 2;
 
 /// How many databases are tried, one after another, to get a session on which to read the overview.
@@ -49,7 +49,7 @@ const OUTBOXES_MAX: usize = 16;
 #[derive(Clone, Default)]
 pub struct Servers {
     all: Arc<Mutex<BTreeMap<ServerKey, Weak<SharedServer>>>>,
-    /// The names of the databases in which the latest overview found prepared branches. These databases are visited
+    /// The names of the databases in which the latest overview found prepared branches. These databases are queried directly
     /// first.
     pub(super) prepared: watch::Sender<BTreeSet<String>>,
 }
@@ -66,10 +66,10 @@ pub(crate) struct SharedServer {
     pub(super) key: ServerKey,
     pub(crate) phase_two: Arc<Budget<PostgresSetup>>,
     pub(super) monitoring: Arc<Budget<PostgresSetup>>,
-    /// Limit how many visits run at once. Databases with prepared branches use `urgent_visits`, and databases whose
-    /// last visit failed use `retries`, so that neither kind queues behind the ordinary visits.
-    pub(super) visits: Arc<Semaphore>,
-    pub(super) urgent_visits: Arc<Semaphore>,
+    /// Limit how many direct queries run at once. Databases with prepared branches use `urgent_queries`, and databases whose
+    /// last direct query failed use `retries`, so that neither kind queues behind the ordinary direct queries.
+    pub(super) queries: Arc<Semaphore>,
+    pub(super) urgent_queries: Arc<Semaphore>,
     pub(super) retries: Arc<Semaphore>,
     members: Mutex<Vec<Weak<Tenant>>>,
     /// The latest overview. The mutex is held while the next overview is read, so that concurrent callers share it.
@@ -96,8 +96,8 @@ impl Servers {
             key: key.clone(),
             phase_two: Budget::new(PHASE_TWO_MAX),
             monitoring: Budget::new(MONITORING_MAX),
-            visits: Arc::new(Semaphore::new(VISITS_MAX)),
-            urgent_visits: Arc::new(Semaphore::new(VISITS_MAX)),
+            queries: Arc::new(Semaphore::new(DIRECT_QUERIES_MAX)),
+            urgent_queries: Arc::new(Semaphore::new(DIRECT_QUERIES_MAX)),
             retries: Arc::new(Semaphore::new(RETRIES_MAX)),
             members: Mutex::default(),
             newest: tokio::sync::Mutex::default(),
@@ -144,17 +144,17 @@ impl Servers {
         self.all().iter().flat_map(|server| server.orphans.borrow().clone()).collect()
     }
 
-    /// Tests the login of one database on each server with many databases, choosing the one that was visited longest
+    /// Tests the login of one database on each server with many databases, choosing the one that was queried directly longest
     /// ago. The overview cannot show that a database's password, or its route in a pooler, has changed.
-    pub fn visit_next(&self) -> BoxFuture<'static, ()> {
-        let mut visits = Vec::new();
+    pub fn query_next(&self) -> BoxFuture<'static, ()> {
+        let mut queries = Vec::new();
         for server in self.all().into_iter().filter(|server| server.has_many()) {
             let working = server.tenants().into_iter().filter(|tenant| tenant.home().is_some());
-            if let Some(next) = working.min_by_key(|tenant| tenant.state().visited) {
-                visits.push(async move { next.try_login().await });
+            if let Some(next) = working.min_by_key(|tenant| tenant.state().queried_at) {
+                queries.push(async move { next.try_login().await });
             }
         }
-        Box::pin(async move { drop(join_all(visits).await) })
+        Box::pin(async move { drop(join_all(queries).await) })
     }
 }
 

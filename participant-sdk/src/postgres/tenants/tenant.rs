@@ -1,4 +1,4 @@
-//! What is known of one database between its visits, and its turn for the next.
+//! What is known of one database between its direct queries, and its turn for the next.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use pactum_core::id::PreparedName;
 use pactum_proto::v1;
-use pactum_timers::sdk::{OUTBOX_SETTLED, VISIT_FAILED_PAUSE, VISIT_QUEUE_MAX};
+use pactum_timers::sdk::{DIRECT_QUERY_FAILED_PAUSE, DIRECT_QUERY_QUEUE_MAX, OUTBOX_SETTLED};
 use parking_lot::{Mutex, MutexGuard};
 use sqlx::postgres::PgConnectOptions;
 use tokio::sync::OwnedSemaphorePermit;
@@ -40,8 +40,8 @@ pub(crate) struct TenantState {
     pub(crate) home: Option<Home>,
     /// The [place](pactum_guards::place) of the session that has found `home`.
     pub(crate) place: Arc<str>,
-    pub(crate) visited: Option<Instant>,
-    /// Why the last visit has failed.
+    pub(crate) queried_at: Option<Instant>,
+    /// Why the last direct query has failed.
     pub(super) failure: Option<HookError>,
     /// When an overview through it has failed, or has shown another server.
     pub(super) misled: Option<Instant>,
@@ -51,7 +51,7 @@ pub(crate) struct TenantState {
     pub(super) found_fit: Option<Instant>,
     /// The place at which it was last searched for lost commits.
     pub(super) compared: Option<Arc<str>>,
-    /// A turn that was taken for the next visit.
+    /// A turn that was taken for the next direct query.
     pub(crate) turn: Option<OwnedSemaphorePermit>,
     /// The branches that may be prepared, and when that was learned.
     pub(super) prepared: BTreeMap<PreparedName, Instant>,
@@ -145,14 +145,14 @@ impl Tenant {
         Arc::clone(&self.phase_two.purpose().place())
     }
 
-    /// Where it was found, unless a visit has failed or a session has led elsewhere since.
+    /// Where it was found, unless a direct query has failed or a session has led elsewhere since.
     pub(crate) fn home(&self) -> Option<Home> {
         let place = self.place();
         let state = self.state();
         state.home.clone().filter(|_| state.failure.is_none() && state.place == place)
     }
 
-    /// A new overview that shows this database. Without one it needs a visit.
+    /// A new overview that shows this database. Without one it needs a direct query.
     pub(super) async fn overview(&self) -> Option<(Home, Arc<Overview>)> {
         let server = Some(self.server()).filter(|server| server.has_many())?;
         let overview = server.overview().await?;
@@ -193,13 +193,13 @@ impl Tenant {
     pub(crate) async fn turn(&self, is_urgent: bool) -> Option<OwnedSemaphorePermit> {
         let server = Some(self.server()).filter(|server| server.has_many())?;
         let has_failed = self.state().failure.is_some();
-        let queue = if has_failed { &server.retries } else { &server.visits };
+        let queue = if has_failed { &server.retries } else { &server.queries };
         let urgent = async {
             if has_failed || !is_urgent {
                 let mut prepared = self.servers.prepared.subscribe();
                 drop(prepared.wait_for(|names| names.contains(&self.name_at_server)).await);
             }
-            Arc::clone(&server.urgent_visits).acquire_owned().await
+            Arc::clone(&server.urgent_queries).acquire_owned().await
         };
         tokio::select! {
             turn = Arc::clone(queue).acquire_owned() => turn.ok(),
@@ -224,7 +224,7 @@ impl Tenant {
     }
 
     /// Runs a hook on the database's own sessions, and notes where they lead.
-    pub(super) async fn visit<T>(
+    pub(super) async fn query_directly<T>(
         self: &Arc<Self>,
         turn: Option<OwnedSemaphorePermit>,
         hook: BoxFuture<'_, Result<T, HookError>>,
@@ -236,12 +236,12 @@ impl Tenant {
         }
         let before = std::mem::replace(&mut self.state().failure, result.as_ref().err().cloned());
         if before.is_some() && result.is_err() && turn.is_some() {
-            sleep(VISIT_FAILED_PAUSE.get()).await;
+            sleep(DIRECT_QUERY_FAILED_PAUSE.get()).await;
         }
         result
     }
 
-    /// A visit without a hook. All who ask meanwhile share it, so that a login which hangs takes only one connection.
+    /// A direct query without a hook. All who ask meanwhile share it, so that a login which hangs takes only one connection.
     pub(crate) async fn try_login(self: &Arc<Self>) -> Result<(), HookError> {
         let asked = Instant::now();
         let mut tried = self.tried.lock().await;
@@ -250,9 +250,12 @@ impl Tenant {
             return failure.map_or(Ok(()), Err);
         }
         let trying = async {
-            let turn =
-                if failure.is_some() { self.turn_within(VISIT_QUEUE_MAX.get(), false).await? } else { None };
-            self.visit(turn, Box::pin(std::future::ready(Ok(())))).await
+            let turn = if failure.is_some() {
+                self.turn_within(DIRECT_QUERY_QUEUE_MAX.get(), false).await?
+            } else {
+                None
+            };
+            self.query_directly(turn, Box::pin(std::future::ready(Ok(())))).await
         };
         let result = trying.await;
         *tried = Some(Instant::now());
@@ -280,7 +283,7 @@ impl Tenant {
             let mut state = self.state();
             state.home = Some(home);
             state.place = place;
-            state.visited = Some(Instant::now());
+            state.queried_at = Some(Instant::now());
             state.outbox.exists = outbox == Some(true);
         }
         if self.server().key != server.key {

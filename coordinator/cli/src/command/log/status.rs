@@ -28,7 +28,7 @@ impl Status {
     pub(super) async fn run(self, output: &Output) -> Result<Exit, Failure> {
         let opened = Opened::open(self.which, Access::Read).await?;
         let status = opened.log.status().await.map_err(|error| opened.not_read(&error))?;
-        let view = LogStatusView::new(&opened.url, status, opened.log.servers());
+        let view = StoredLogView::new(&opened.url, status, opened.log.servers());
         if output.for_people() {
             output.text(view.page())?;
             output.hint(view.next());
@@ -41,7 +41,7 @@ impl Status {
 
 /// The state of a log in JSON output.
 #[derive(Debug, Serialize)]
-struct LogStatusView {
+struct StoredLogView {
     log: LogUrl,
     kind: &'static str,
     cluster: String,
@@ -51,7 +51,7 @@ struct LogStatusView {
     timeline: Option<u32>,
     switches: u64,
     absent_doubted: bool,
-    replication: Option<ReplicationView>,
+    replication: Option<StandbysView>,
     /// Empty if the log is not kept on several servers.
     servers: Vec<LogServerView>,
     incarnations: Vec<IncarnationView>,
@@ -59,7 +59,7 @@ struct LogStatusView {
 }
 
 #[derive(Debug, Serialize)]
-struct ReplicationView {
+struct StandbysView {
     configured: String,
     required: u32,
     confirmed: u32,
@@ -84,7 +84,7 @@ struct EventView {
     detail: String,
 }
 
-impl LogStatusView {
+impl StoredLogView {
     fn new(url: &LogUrl, status: LogStatus, servers: Vec<ServerState>) -> Self {
         Self {
             log: url.clone(),
@@ -95,7 +95,7 @@ impl LogStatusView {
             timeline: status.server.map(|server| server.timeline),
             switches: status.switches,
             absent_doubted: status.absent_doubted,
-            replication: status.replication.map(ReplicationView::from),
+            replication: status.replication.map(StandbysView::from),
             servers: servers.into_iter().map(LogServerView::from).collect(),
             incarnations: status.incarnations.into_iter().map(IncarnationView::from).collect(),
             events: status.events.into_iter().map(EventView::from).collect(),
@@ -194,7 +194,7 @@ impl LogStatusView {
     }
 }
 
-impl ReplicationView {
+impl StandbysView {
     fn sentence(&self) -> String {
         if self.required == 0 {
             return "commits wait for no standby".to_owned();
@@ -207,7 +207,7 @@ impl ReplicationView {
     }
 }
 
-impl From<Replication> for ReplicationView {
+impl From<Replication> for StandbysView {
     fn from(from: Replication) -> Self {
         let Replication { configured, required, confirmed, visible } = from;
         Self { configured, required, confirmed, visible }

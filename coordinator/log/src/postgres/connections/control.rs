@@ -24,7 +24,7 @@ use tokio::sync::{MutexGuard, Notify, Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
 use super::answer::SessionError;
-use super::session::{Commits, ServerState, Session, Statement};
+use super::session::{Commits, Session, SharedState, Statement};
 use crate::DecisionLogError;
 use crate::row::Value;
 use crate::task::{self, Answer, Work};
@@ -36,7 +36,7 @@ const CONNECTIONS_MAX: usize = 4;
 /// A small pool of connections of one kind.
 #[derive(Debug)]
 pub(crate) struct Control {
-    server: Arc<ServerState>,
+    server: Arc<SharedState>,
     commits: Commits,
     /// With the time of the last use. The last one was used most recently, and is used next.
     idle: Mutex<Vec<(Session, Instant)>>,
@@ -52,7 +52,7 @@ pub(crate) struct Control {
 }
 
 impl Control {
-    pub(crate) fn new(server: &Arc<ServerState>, commits: Commits) -> Arc<Self> {
+    pub(crate) fn new(server: &Arc<SharedState>, commits: Commits) -> Arc<Self> {
         let permits = Semaphore::new(CONNECTIONS_MAX);
         Arc::new(Self {
             server: Arc::clone(server),

@@ -87,7 +87,7 @@ impl fmt::Debug for Session {
 
 /// State shared by all connections of one log.
 #[derive(Debug)]
-pub(crate) struct ServerState {
+pub(crate) struct SharedState {
     pub(crate) hosts: Hosts,
     /// The longest wait for the answer to a statement.
     pub(crate) limit: Duration,
@@ -100,7 +100,7 @@ pub(crate) struct ServerState {
     pub(crate) is_pooled: AtomicBool,
 }
 
-impl ServerState {
+impl SharedState {
     /// Connects to the primary, in the log's current era.
     pub(crate) async fn session(self: &Arc<Self>, commits: Commits) -> Result<Session, DecisionLogError> {
         self.hosts

@@ -126,7 +126,7 @@ async fn a_pooler_that_was_noticed_is_looked_for_at_the_host_that_is_used() {
     let pooler = PgBouncer::start(&server, PoolMode::Transaction, &[]).unwrap();
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let url = pooler.url("log").replace("/log", &format!(",{}/log", silent.local_addr().unwrap()));
-    let server = Arc::new(ServerState {
+    let server = Arc::new(SharedState {
         hosts: Hosts::from_url(&url).unwrap(),
         limit: CONNECT_LIMIT_MIN.get(),
         standbys_min: 0,
