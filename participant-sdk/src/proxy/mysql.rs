@@ -35,7 +35,7 @@ use crate::mysql::sql::{
 use crate::mysql::state::MysqlDatabase;
 use crate::mysql::write_counts::{WRITE_COUNTERS, WRITES};
 use crate::mysql::{MysqlResource, guards, locks, prepare, restart, waits};
-use crate::participant::resource::{HookError, Prepared};
+use crate::participant::resource::Prepared;
 use crate::sql::backlog::Listing as _;
 use crate::sql::early_votes::EarlyVotes;
 use crate::sql::ending;

@@ -16,7 +16,7 @@ use pactum_core::vote::Evidence;
 use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row as _};
 
-use super::evidence::{self, Anchor};
+use super::evidence;
 use super::listing;
 use crate::participant::examine::{
     BLOCKED_SESSIONS_MAX, BlockedSession, BranchFinding, BranchPresence, BranchQuestion, OTHER_CLUSTERS_MAX,
