@@ -67,10 +67,10 @@ impl Wires {
         Self { counts: Some(Arc::default()), forwarders: Vec::new() }
     }
 
-    /// How many transactions a measurement needs at least. Counting traffic needs more, because the traffic of
-    /// transactions that are open at the start or the end is only partly counted.
+    /// How many transactions a measurement needs at least. Counting traffic needs more, because the first
+    /// transactions also open connections and prepare statements, which takes about 50 round trips.
     pub fn done_min(&self) -> u64 {
-        if self.counts.is_some() { 100 } else { 60 }
+        if self.counts.is_some() { 300 } else { 60 }
     }
 
     /// The URL at which to reach a log or a database. Only PostgreSQL can have a forwarder.
