@@ -31,7 +31,7 @@ pub use self::error::KeyError;
 pub use self::key::Key;
 use crate::locks::lease;
 use crate::outbox;
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 use crate::postgres::install::Tables;
 
 static TABLES: Tables = Tables::new(&[lease::INSTALL, outbox::INSTALL, INSTALL]);

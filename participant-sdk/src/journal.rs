@@ -61,7 +61,8 @@ pub use self::calls::{Call, Confirmation, Reservation};
 use self::entries::Journal;
 use self::table::TABLES;
 use crate::context::Context;
-use crate::participant::resource::{BranchContext, HookError};
+use crate::participant::hook_error::HookError;
+use crate::participant::resource::BranchContext;
 use crate::sql::errors::BranchError;
 
 /// Creates the table of the journal in the schema `pactum_participant`, if it is missing. All journals of a database share

@@ -40,7 +40,7 @@ use self::prepare::HeldBranches;
 use self::state::MysqlDatabase;
 use crate::participant::erased::DynResource;
 use crate::participant::examine::BranchFinding;
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 use crate::participant::throwaway::Throwaway;
 use crate::sql::connections::connections_for;
 use crate::sql::delegate::delegate_hooks;

@@ -29,7 +29,7 @@ use sqlx::PgPool;
 
 use crate::context::Context;
 use crate::locks::lease;
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 use crate::postgres::branch::borrowed::PostgresBranch;
 use crate::postgres::branch::required::{ask, demand};
 use crate::postgres::declared::statement::Statement;

@@ -28,6 +28,7 @@ mod enlists;
 pub(crate) mod erased;
 pub(crate) mod examine;
 pub(crate) mod health;
+pub(crate) mod hook_error;
 pub(crate) mod hooks;
 pub(crate) mod lifecycle;
 pub(crate) mod lock_waits;

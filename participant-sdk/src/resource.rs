@@ -29,7 +29,8 @@ pub use crate::participant::examine::{
     BLOCKED_SESSIONS_MAX, BlockedSession, BranchFinding, BranchPresence, BranchQuestion, OTHER_CLUSTERS_MAX,
     OtherCluster, PreparedFindings,
 };
-pub use crate::participant::resource::{BranchContext, HookError, Prepared, PreparedBranch, Registration};
+pub use crate::participant::hook_error::HookError;
+pub use crate::participant::resource::{BranchContext, Prepared, PreparedBranch, Registration};
 pub use crate::postgres::declared::value::Parameter;
 pub use crate::sql::handle::{Handle, HandleConnection};
 pub use crate::sql::operation::{NoVote, OperationFuture};

@@ -18,7 +18,8 @@ use super::rules::{Ending, Fact, State};
 use super::table::{CallClaim, Change, JournalTable, Stored};
 use crate::context::Context;
 use crate::participant::enlister::{EnlistError, Enlister};
-use crate::participant::resource::{BranchContext, HookError};
+use crate::participant::hook_error::HookError;
+use crate::participant::resource::BranchContext;
 use crate::sql::errors::BranchError;
 
 const ABORT: Fact = Fact::Decided { commit: false };

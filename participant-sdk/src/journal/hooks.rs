@@ -17,9 +17,8 @@ use super::table::{Change, ListedEntry, word};
 use super::{Journaled, sweeper};
 use crate::participant::enlister::Enlister;
 use crate::participant::examine::{BranchFinding, BranchPresence, BranchQuestion, PreparedFindings};
-use crate::participant::resource::{
-    BranchContext, HookError, Prepared, PreparedBranch, Registration, Resource,
-};
+use crate::participant::hook_error::HookError;
+use crate::participant::resource::{BranchContext, Prepared, PreparedBranch, Registration, Resource};
 
 /// The name of the one-shot operation.
 const OPERATION: &str = "reserve";

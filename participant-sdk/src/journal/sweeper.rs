@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use super::entries::Journal;
 use super::rules::Fact;
 use crate::participant::enlister::Enlister;
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 
 /// The pause between two looks at a call that another process has claimed.
 const LOOK_AGAIN: Duration = Duration::from_millis(200);

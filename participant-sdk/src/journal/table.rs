@@ -12,7 +12,8 @@ use sqlx::{PgPool, Row as _};
 use uuid::Uuid;
 
 use super::rules::{self, Entry, Fact, State};
-use crate::participant::resource::{HookError, Registration};
+use crate::participant::hook_error::HookError;
+use crate::participant::resource::Registration;
 use crate::postgres::driver::{Row, ServicePool};
 use crate::postgres::install::Tables;
 use crate::postgres::sessions::checks;

@@ -21,7 +21,7 @@ use uuid::Uuid;
 
 use super::NAME_BYTES_MAX;
 use crate::error::InvalidInput;
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 use crate::postgres::branch::borrowed::PostgresBranch;
 use crate::postgres::branch::required::{NOT_LOCKED, demand};
 use crate::postgres::declared::statement::Statement;

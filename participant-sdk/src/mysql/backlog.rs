@@ -9,7 +9,7 @@ use pactum_core::id::{PreparedName, ResourceName};
 use super::state::MysqlDatabase;
 use super::{MysqlResource, sessions};
 use crate::participant::health::availability::Availability;
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 use crate::sql::backlog::{AsListing, Backlog, Listing};
 use crate::sql::database::SqlDatabase as _;
 use crate::sql::limits::prompt;

@@ -25,7 +25,7 @@ use crate::participant::examine::{
     OtherCluster, PreparedFindings,
 };
 use crate::participant::health::reports::of_database;
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 use crate::sql::ending::{EvidenceOutcome, Phase2 as _};
 use crate::sql::limits::bounded;
 

@@ -30,7 +30,7 @@ use super::server::{MysqlServer, ServerKind};
 use super::sql::{Answers, NO_SUCH_XID, OUT_OF_RANGE, ROLLED_BACK, Sql, is_lost, is_on, number, send};
 use super::state::MysqlDatabase;
 use super::{guards, sessions};
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 use crate::sql::ending::{Ended, EvidenceOutcome, Failed, Phase2, Verb};
 use crate::sql::errors::describe;
 use crate::sql::limits::bounded;

@@ -18,9 +18,8 @@ use super::{checks, examine, lost_commits, marker, prepare, restart, waits};
 use crate::context::access::registry::Registry;
 use crate::participant::enlister::Enlister;
 use crate::participant::examine::{BranchFinding, BranchPresence, BranchQuestion, PreparedFindings};
-use crate::participant::resource::{
-    BranchContext, HookError, Prepared, PreparedBranch, Registration, Resource,
-};
+use crate::participant::hook_error::HookError;
+use crate::participant::resource::{BranchContext, Prepared, PreparedBranch, Registration, Resource};
 use crate::sql::ages::Ages;
 use crate::sql::database::{Local as _, Ready, SqlDatabase, give_up, nothing_open, ready};
 use crate::sql::errors::{BranchError, has_conflict};

@@ -14,7 +14,7 @@ use super::server::MysqlServer;
 use super::sessions::{MARKERS_MAX, anchor};
 use super::sql::{Sql, column, send};
 use super::state::MysqlDatabase;
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 use crate::sql::database::SqlDatabase as _;
 use crate::sql::limits::bounded;
 

@@ -35,7 +35,7 @@ use super::sql::{
 };
 use super::state::{MysqlDatabase, Open};
 use crate::participant::enlister::Enlister;
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 use crate::sql::database::Local as _;
 use crate::sql::errors::unsettled;
 use crate::sql::limits::bounded;

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use super::sessions::list;
 use super::sql::{OUT_OF_RANGE, Sql, count, number, send};
 use super::state::MysqlDatabase;
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 use crate::sql::database::SqlDatabase as _;
 use crate::sql::limits::prompt;
 use crate::sql::waiting::CatchUpWait;

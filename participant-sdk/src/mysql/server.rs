@@ -9,7 +9,7 @@ use sqlx::mysql::{MySqlConnectOptions, MySqlRow};
 use sqlx::{MySql, MySqlConnection};
 
 use super::sql::{Identifier, READ_ONLY, Splice, Sql, column, count, is_lost, is_on, number, send};
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 use crate::sql::connections;
 use crate::sql::errors::unsettled;
 

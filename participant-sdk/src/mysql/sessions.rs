@@ -12,7 +12,8 @@ use super::names;
 use super::server::{MysqlServer, ServerKind};
 use super::sql::{DENIED, NO_SUCH_TABLE, ServerError, Sql, XA_FAILED, column, count, number, send};
 use super::state::MysqlDatabase;
-use crate::participant::resource::{HookError, PreparedBranch};
+use crate::participant::hook_error::HookError;
+use crate::participant::resource::PreparedBranch;
 use crate::sql::limits::{bounded, prompt};
 use crate::sql::lookup;
 

@@ -16,7 +16,7 @@ use super::server::{Connections, Control, MysqlServer, MysqlSetup};
 use super::sessions;
 use crate::context::access::registry::Registry;
 use crate::participant::enlister::Enlister;
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 use crate::participant::throwaway::Throwaway;
 use crate::sql::ages::Ages;
 use crate::sql::backlog::Backlog;

@@ -23,7 +23,7 @@ use super::sessions::{MARKERS_MAX, RENEWED_AFTER, after_renewal, is_denied, list
 use super::sql::{Sql, column, count, send};
 use super::state::MysqlDatabase;
 use super::{examine, holders};
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 use crate::sql::full_pool::report;
 use crate::sql::limits::prompt;
 use crate::sql::lock_waits::{Edge, Named, SessionName, by_branch};

@@ -11,7 +11,8 @@ use pactum_core::vote::{AbortReason, Evidence};
 
 use super::enlister::Enlister;
 use super::examine::{BranchFinding, BranchPresence, BranchQuestion, PreparedFindings};
-use super::resource::{BranchContext, HookError, Prepared, PreparedBranch, Registration, Resource};
+use super::hook_error::HookError;
+use super::resource::{BranchContext, Prepared, PreparedBranch, Registration, Resource};
 
 macro_rules! hooks {
     ($($hook:ident($($argument:ident: $type:ty),*) -> $output:ty;)*) => {

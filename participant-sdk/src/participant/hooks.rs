@@ -15,7 +15,8 @@ use tracing::{debug, error, warn};
 
 pub(crate) use self::round::{Due, Runner};
 use super::erased::DynResource;
-use super::resource::{BranchContext, HookError, Prepared};
+use super::hook_error::HookError;
+use super::resource::{BranchContext, Prepared};
 use crate::observe::{Observer, Step};
 
 /// One hook to be run for one branch.

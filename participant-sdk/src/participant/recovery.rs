@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::enlister::Enlister;
 use super::erased::DynResource;
-use super::resource::HookError;
+use super::hook_error::HookError;
 use super::state::ParticipantState;
 
 /// The pause between two lists of prepared branches.

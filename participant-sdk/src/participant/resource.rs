@@ -1,7 +1,6 @@
 //! The trait [`Resource`], and what its hooks take and return.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::future::Future;
 use std::time::Instant;
 
@@ -9,10 +8,11 @@ use pactum_core::coordinator::{Operation, RegisterAnswer};
 use pactum_core::deadlock::LockWait;
 use pactum_core::id::{Cluster, PreparedName, ResourceName};
 use pactum_core::outcome::BranchOutcome;
-use pactum_core::vote::{AbortKind, AbortReason, Evidence};
+use pactum_core::vote::{AbortReason, Evidence};
 
 use super::enlister::Enlister;
 use super::examine::{BranchFinding, BranchPresence, BranchQuestion, PreparedFindings};
+use super::hook_error::HookError;
 
 /// The hooks of one resource. See the [module](crate::resource) for how the SDK calls them.
 ///
@@ -384,52 +384,3 @@ impl From<PreparedBranch> for BranchFinding {
         Self::prepared(prepared.name, prepared.evidence)
     }
 }
-
-/// A hook failed. What it was asked to do may or may not have been done.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HookError {
-    message: String,
-    reason: Option<AbortReason>,
-}
-
-impl HookError {
-    /// Makes an error from a message. Say what happened and, if an operator must act, what to do.
-    pub fn new(message: impl Into<String>) -> Self {
-        Self { message: message.into(), reason: None }
-    }
-
-    /// The SQLSTATE with which a database of the SDK's own resources has refused, such as `42501`.
-    pub fn sqlstate(&self) -> Option<&str> {
-        self.reason.as_ref().and_then(pactum_proto::failure::sqlstate)
-    }
-
-    /// The error of a statement that the database has refused with this code.
-    pub(crate) fn with_sqlstate(self, code: &str) -> Self {
-        let reason = AbortReason::of_statement(AbortKind::LocalFailure, code, None, &self.message);
-        self.because(reason)
-    }
-
-    /// Puts these words before the message, and keeps the cause.
-    pub(crate) fn within(&self, place: &str) -> Self {
-        let reason = self.reason.as_ref().map(|reason| reason.within(place));
-        Self { message: format!("{place}: {}", self.message), reason }
-    }
-
-    /// Keeps the database's error as data.
-    pub(crate) fn because(self, reason: AbortReason) -> Self {
-        Self { reason: Some(reason), ..self }
-    }
-
-    /// Why a branch fails that has met this error.
-    pub(crate) fn reason(&self) -> AbortReason {
-        self.reason.clone().unwrap_or_else(|| AbortReason::new(AbortKind::LocalFailure, &self.message))
-    }
-}
-
-impl fmt::Display for HookError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
-    }
-}
-
-impl std::error::Error for HookError {}

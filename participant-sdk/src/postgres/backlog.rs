@@ -10,7 +10,7 @@ use super::PostgresResource;
 use super::driver::Driver;
 use super::state::PostgresDatabase;
 use crate::participant::health::availability::Availability;
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 use crate::sql::backlog::{AsListing, Backlog, Listing};
 use crate::sql::database::SqlDatabase as _;
 use crate::sql::limits::prompt;

@@ -25,9 +25,8 @@ use crate::context::Context;
 use crate::context::access::registry::Registry;
 use crate::participant::enlister::Enlister;
 use crate::participant::examine::{BranchFinding, BranchPresence, BranchQuestion, PreparedFindings};
-use crate::participant::resource::{
-    BranchContext, HookError, Prepared, PreparedBranch, Registration, Resource,
-};
+use crate::participant::hook_error::HookError;
+use crate::participant::resource::{BranchContext, Prepared, PreparedBranch, Registration, Resource};
 use crate::sql::ages::Ages;
 use crate::sql::database::{
     Local as _, Ready, SqlDatabase, WorkAtVote, checked, give_up, nothing_open, take,

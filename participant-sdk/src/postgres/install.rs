@@ -6,7 +6,7 @@ use pactum_guards::publications::{self, Schema};
 use sqlx::{Connection as _, PgPool};
 
 use super::sessions::sql::{Sql, simple};
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 use crate::sql::errors::unsettled;
 use crate::sql::limits::bounded;
 

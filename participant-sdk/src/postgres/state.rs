@@ -27,7 +27,7 @@ use super::sessions::sql::Identifier;
 use super::tenants::tenant::Tenant;
 use crate::context::access::registry::Registry;
 use crate::participant::enlister::Enlister;
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 use crate::participant::throwaway::Throwaway;
 use crate::sql::ages::Ages;
 use crate::sql::backlog::Backlog;

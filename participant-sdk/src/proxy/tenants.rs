@@ -6,7 +6,7 @@ use pactum_timers::sdk::{DIRECT_QUERY_TRUSTED, TIDY_PERIOD_MAX};
 
 use super::AnyProxied;
 use super::postgres::ProxiedResource;
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 use crate::postgres::sessions::lock_waits::behind_prepared;
 use crate::postgres::tenants::servers::Servers;
 use crate::postgres::tenants::tenant::Tenant;

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::lookup::LookUps;
 use crate::error::Unreachable;
 use crate::participant::health::availability::Availability;
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 
 /// A resource of a database. Only this crate can name it.
 pub trait AsListing: Send + Sync {

@@ -40,7 +40,7 @@ pub(crate) use self::ping::Pings;
 use super::ending::Failed;
 use super::errors::{is_refused_login, unsettled};
 use super::pool::{PoolSource, PoolStatus, again_if_moved};
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 
 /// Fewest and most connections for ending branches, by default. Ending a branch is one forced write, and the
 /// server groups writes, so that more connections gain little.

@@ -14,7 +14,8 @@ macro_rules! delegate_hooks {
             use pactum_core::vote::{AbortReason, Evidence};
             use $crate::participant::enlister::Enlister;
             use $crate::participant::examine::{BranchFinding, BranchPresence, BranchQuestion, PreparedFindings};
-            use $crate::participant::resource::{BranchContext, HookError, Prepared, PreparedBranch, Registration, Resource};
+            use $crate::participant::hook_error::HookError;
+            use $crate::participant::resource::{BranchContext, Prepared, PreparedBranch, Registration, Resource};
 
             impl<$($generics)*> Resource for $resource {
                 fn name(&self) -> &ResourceName {

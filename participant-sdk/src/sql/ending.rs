@@ -22,7 +22,8 @@ use pactum_core::vote::{AbortReason, Evidence};
 use pactum_timers::sdk::PURSUIT_GRACE;
 
 use crate::participant::examine::BranchPresence;
-use crate::participant::resource::{BranchContext, HookError, Prepared};
+use crate::participant::hook_error::HookError;
+use crate::participant::resource::{BranchContext, Prepared};
 
 /// A database that ends prepared branches by their names.
 pub(crate) trait Phase2: Send + Sync {

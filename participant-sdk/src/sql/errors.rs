@@ -9,7 +9,7 @@ use pactum_proto::failure;
 use crate::context::calls::Blame;
 use crate::error::Refusal;
 use crate::participant::enlister::EnlistError;
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 use crate::postgres::driver::SqlError;
 use crate::postgres::sessions::sql as postgres;
 

@@ -9,7 +9,7 @@ use std::future::Future;
 use parking_lot::Mutex;
 use tokio::sync::{Mutex as Turn, oneshot};
 
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 
 /// The most questions in one query. Further callers wait for the next one.
 const QUESTIONS_MAX: usize = 4_000;

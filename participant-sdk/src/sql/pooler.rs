@@ -10,7 +10,7 @@ use pactum_core::id::ResourceName;
 use pactum_guards::pooler::is_unanswered;
 use sqlx::Connection;
 
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 
 /// A connection that can ask which session of the server serves it.
 pub(crate) trait ServerSession: Connection + Sized {

@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep};
 use self::coordinators::{Coordinators, decided, enlisted, hidden};
 use super::backlog::{BacklogEntry, Branches, Decided, Entries, Listing};
 use crate::context::visibility::Used;
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 
 /// Catching up has failed. The database may still lack rows of a transaction that the program has seen in another
 /// database, so do not write anything that depends on those rows.

@@ -23,9 +23,8 @@ use crate::error::BoxError;
 use crate::participant::enlister::Enlister;
 use crate::participant::examine::BranchPresence;
 use crate::participant::health::availability::Availability;
-use crate::participant::resource::{
-    BranchContext, HookError, Prepared, PreparedBranch, Registration, Resource,
-};
+use crate::participant::hook_error::HookError;
+use crate::participant::resource::{BranchContext, Prepared, PreparedBranch, Registration, Resource};
 use crate::sql::backlog::{AsListing, Backlog, Listing};
 use crate::sql::waiting::CatchUpWait;
 

@@ -11,7 +11,7 @@ use tokio::sync::{Notify, watch};
 use super::failures::Failures;
 use super::probes::HealthProbes;
 use crate::context::Context;
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 use crate::transport::patience::Patience;
 
 /// The availability of each resource of one participant.

@@ -18,8 +18,8 @@ use tokio::time::{sleep, timeout};
 use super::availability::Availability;
 use super::checks::cannot_take_part;
 use crate::participant::erased::DynResource;
+use crate::participant::hook_error::HookError;
 use crate::participant::hooks::caught;
-use crate::participant::resource::HookError;
 use crate::participant::state::ParticipantState;
 
 /// The shortest pause after a failed ping. Each waiting request asks for a fresh ping, and without this pause they

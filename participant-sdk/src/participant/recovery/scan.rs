@@ -125,7 +125,8 @@ mod tests {
     use parking_lot::Mutex;
 
     use super::*;
-    use crate::participant::resource::{BranchContext, HookError, Prepared, Registration, Resource};
+    use crate::participant::hook_error::HookError;
+    use crate::participant::resource::{BranchContext, Prepared, Registration, Resource};
 
     /// A resource without prepared branches.
     struct Empty(ResourceName);

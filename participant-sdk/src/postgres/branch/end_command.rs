@@ -21,7 +21,7 @@ use sqlx::Row as _;
 use sqlx::postgres::PgRow;
 use tokio::time::timeout;
 
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 use crate::postgres::sessions::connections::Control;
 use crate::postgres::sessions::sql::{Identifier, KnownError, Sql, code, column, is_lost, refusal, simple};
 use crate::postgres::sessions::warnings::unwarned;

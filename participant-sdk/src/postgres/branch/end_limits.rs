@@ -9,7 +9,7 @@ use sqlx::PgPool;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 use crate::postgres::sessions::connections::{Connections, Control, SessionPurpose};
 use crate::postgres::sessions::sql::Identifier;
 use crate::sql::limits::{limited, prompt};

@@ -17,7 +17,7 @@ use pactum_core::vote::Evidence;
 use sqlx::PgConnection;
 
 use super::{end_command, marker};
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 use crate::postgres::recovery::evidence::{self, Anchor, XidStatus};
 use crate::postgres::recovery::lookup;
 use crate::postgres::sessions::sql::{SYNCHRONOUS, Sql, is_lost, simple};

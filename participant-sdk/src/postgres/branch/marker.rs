@@ -15,7 +15,7 @@ use pactum_timers::sdk::{RAISE_LOCK_TIME_MAX, SETTLE_LOCK_TIME_MAX};
 use sqlx::{PgConnection, Row as _};
 
 use super::settings::milliseconds;
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 use crate::postgres::driver::Answer;
 use crate::postgres::install::Tables;
 use crate::postgres::sessions::sql::{KnownError, SYNCHRONOUS, Sql, guard, guarded_reason, is_lost, refusal};

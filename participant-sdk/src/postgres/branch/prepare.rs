@@ -21,7 +21,8 @@ use super::last::{self, Room};
 use super::probe::Probe;
 use super::then::Then;
 use super::{finish, marker, role};
-use crate::participant::resource::{BranchContext, HookError, Prepared};
+use crate::participant::hook_error::HookError;
+use crate::participant::resource::{BranchContext, Prepared};
 use crate::postgres::driver::{Answer, Session};
 use crate::postgres::recovery::evidence::{self, ANCHOR_POSITION, Anchor, XidStatus};
 use crate::postgres::sessions::sql::{

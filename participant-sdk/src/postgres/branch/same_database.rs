@@ -4,7 +4,7 @@
 //! stayed with the former server.
 
 use super::end_limits::PhaseTwo;
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 
 /// Compares the [`place`](pactum_guards::place) of a session with that of the newest connection that ends branches.
 ///

@@ -22,7 +22,7 @@ use crate::participant::examine::{
     BLOCKED_SESSIONS_MAX, BlockedSession, BranchFinding, BranchPresence, BranchQuestion, OTHER_CLUSTERS_MAX,
     OtherCluster, PreparedFindings,
 };
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 use crate::postgres::branch::finish::{self, ObservedOutcome};
 use crate::postgres::branch::marker;
 use crate::postgres::sessions::connections::Control;

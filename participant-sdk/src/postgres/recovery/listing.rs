@@ -8,7 +8,8 @@ use sqlx::{PgConnection, Row as _};
 use tokio::time::timeout;
 
 use super::evidence::{self, Anchor};
-use crate::participant::resource::{HookError, PreparedBranch};
+use crate::participant::hook_error::HookError;
+use crate::participant::resource::PreparedBranch;
 use crate::postgres::state::PostgresDatabase;
 use crate::sql::limits::bounded;
 

@@ -9,7 +9,7 @@ use pactum_core::id::PreparedName;
 use sqlx::Row as _;
 
 use super::evidence::xid_of;
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 use crate::postgres::branch::end_limits::PhaseTwo;
 use crate::sql::limits::prompt;
 use crate::sql::lookup;

@@ -17,7 +17,7 @@ use parking_lot::{Mutex, MutexGuard};
 use sqlx::PgConnection;
 
 use super::evidence::{self, Anchor};
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 use crate::postgres::branch::finish::read_outcome;
 use crate::postgres::sessions::sql::is_lost;
 use crate::postgres::state::PostgresDatabase;

@@ -7,7 +7,7 @@ use pactum_core::verdict::ExecutionOutcome;
 use pactum_core::vote::Evidence;
 
 use super::evidence;
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 use crate::postgres::PostgresResource;
 use crate::postgres::branch::finish;
 use crate::sql::ending;

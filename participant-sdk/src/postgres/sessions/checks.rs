@@ -13,7 +13,8 @@ use sqlx::{PgConnection, Row as _};
 
 use super::notices::can_hear;
 use super::sql::{SYNCHRONOUS, Sql, names, simple};
-use crate::participant::resource::{HookError, Registration};
+use crate::participant::hook_error::HookError;
+use crate::participant::resource::Registration;
 use crate::postgres::state::PostgresDatabase;
 use crate::sql::database::SqlDatabase as _;
 use crate::sql::errors::{describe, unsettled};

@@ -12,7 +12,7 @@ use sqlx::{PgConnection, Postgres, Row as _};
 
 use super::notices;
 use super::sql::{Identifier, Sql, code, column, is_lost, leads_astray, run, simple, synchronous};
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 use crate::postgres::declared::session_state;
 use crate::postgres::owned;
 use crate::postgres::owned::statements::Facts;

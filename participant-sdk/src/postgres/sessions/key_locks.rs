@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::connections::{Connections, Control};
 use crate::context::Context;
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 use crate::postgres::branch::settings::milliseconds;
 use crate::sql::limits::prompt;
 

@@ -18,7 +18,7 @@ use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row as _};
 
 use super::sql::{Sql, conflicts, simple};
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 use crate::postgres::state::PostgresDatabase;
 use crate::sql::ages::AgesView;
 use crate::sql::full_pool::{FullPool, report};

@@ -8,7 +8,7 @@ use sqlx::PgConnection;
 use tokio::time::timeout;
 
 use super::sql::{Sql, one_row, run};
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 use crate::postgres::branch::same_database;
 use crate::postgres::driver::Pooled;
 use crate::postgres::state::PostgresDatabase;

@@ -6,7 +6,8 @@ use tokio::time::Instant;
 
 use super::orphans;
 use crate::participant::examine::PreparedFindings;
-use crate::participant::resource::{HookError, PreparedBranch, Registration};
+use crate::participant::hook_error::HookError;
+use crate::participant::resource::{PreparedBranch, Registration};
 use crate::postgres::recovery::{examine, listing, lost_commits};
 use crate::postgres::sessions::checks;
 use crate::postgres::state::PostgresDatabase;

@@ -15,7 +15,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::overview::{Home, Overview};
 use super::servers::{ServerKey, Servers, SharedServer};
-use crate::participant::resource::{HookError, Registration};
+use crate::participant::hook_error::HookError;
+use crate::participant::resource::Registration;
 use crate::postgres::sessions::connections::Connections;
 use crate::postgres::sessions::problems::may_read_outbox;
 use crate::sql::connections::Need;

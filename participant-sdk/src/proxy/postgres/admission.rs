@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 use pactum_core::commit_order::CommitOrder;
 use pactum_timers::sdk::ABANDONED_GRACE;
 
-use crate::participant::resource::{BranchContext, HookError};
+use crate::participant::hook_error::HookError;
+use crate::participant::resource::BranchContext;
 use crate::postgres::backlog::any_prepared;
 use crate::postgres::branch::marks::{idle_limit, keys};
 use crate::postgres::branch::same_database;

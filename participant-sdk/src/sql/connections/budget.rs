@@ -13,7 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{timeout, timeout_at};
 
 use super::{Connections, ConnectionsState, OwnSession, SessionSetup, close};
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 
 /// How much a database needs its last session.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

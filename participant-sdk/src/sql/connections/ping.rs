@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{Connections, SessionSetup};
-use crate::participant::resource::HookError;
+use crate::participant::hook_error::HookError;
 use crate::sql::limits::prompt;
 use crate::sql::pool::again_if_moved;
 
