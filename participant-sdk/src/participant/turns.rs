@@ -54,6 +54,10 @@ pub struct Turn {
     held: HeldResource,
 }
 
+// Its locks guard nothing that a panic could leave half changed.
+impl std::panic::UnwindSafe for Turn {}
+impl std::panic::RefUnwindSafe for Turn {}
+
 impl Turn {
     /// The id of the branch. It is unique only within its transaction.
     pub fn branch(&self) -> BranchId {

@@ -29,6 +29,10 @@ pub struct Kafka {
     errors: ConnectionErrors,
 }
 
+// Its locks guard nothing that a panic could leave half changed.
+impl std::panic::UnwindSafe for Kafka {}
+impl std::panic::RefUnwindSafe for Kafka {}
+
 impl Kafka {
     /// Makes a producer with these settings, such as `bootstrap.servers`. This does not connect yet. `acks` and
     /// `enable.idempotence` are replaced. By default a key has the same partition as with Java's producer.
