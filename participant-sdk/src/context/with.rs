@@ -19,7 +19,7 @@ use super::tasks::{JoinedWork, Scope};
 /// that enlisted. If such a call fails or is dropped, its work may or may not be part of the transaction. You
 /// can abort, or repeat the call: the coordinator aborts if commit does not name every branch.
 ///
-/// [`ContextLayer::client`]: super::ContextLayer::client
+/// [`ContextLayer::client`]: crate::ContextLayer::client
 pub trait WithTransaction: Future + Sized {
     /// Runs this future inside the transaction (or a service's [`Context`]).
     fn with(self, transaction: &impl AsRef<Context>) -> InTransaction<Self> {
