@@ -17,7 +17,8 @@ impl HookError {
         Self { message: message.into(), reason: None }
     }
 
-    /// The SQLSTATE with which a database of the SDK's own resources has refused, such as `42501`.
+    /// The SQLSTATE with which PostgreSQL has refused a statement of the hook, such as `42501`. A failed check of the
+    /// setup may have none. Of MySQL's errors, only some have one, and it is PostgreSQL's code for the same condition.
     pub fn sqlstate(&self) -> Option<&str> {
         self.reason.as_ref().and_then(pactum_proto::failure::sqlstate)
     }
