@@ -47,17 +47,19 @@ def install_rest() -> Path:
     return Path(subprocess.check_output("tests/python/environment", text=True).strip())
 
 
-def find_jobs(words: Sequence[str]) -> list[jobs.Job]:
-    """Installs and builds what the words ask for, and returns their jobs."""
+def find_jobs(words: Sequence[str], without: Sequence[str] = ()) -> list[jobs.Job]:
+    """Installs and builds what the words ask for, and returns their jobs, `without` tests that have such a name."""
     with step("installing and building"), ThreadPoolExecutor() as beside:
         subprocess.check_call(["tests/install", "quick"])
         if "quick" in words:
-            found = [job for program in workspace.build(quick.PROGRAMS) for job in plan.tests(program, quick.quick)]
+            programs = workspace.build(quick.PROGRAMS)
+            found = [job for program in programs for job in plan.tests(program, quick.quick, without)]
         else:
             python = beside.submit(install_rest)
             choose = quick.rest if "rest" in words else functools.partial(plan.asked_for, words)
             programs = [] if all(word.startswith("lints") for word in words) else workspace.build()
-            found = plan.checks(python.result()) + [job for program in programs for job in plan.tests(program, choose)]
+            found = plan.checks(python.result())
+            found += [job for program in programs for job in plan.tests(program, choose, without)]
     for word in words:
         if not any(plan.answers(job, word) for job in found):
             raise SystemExit(f"There is no group, job or test {word}. `tests/run --list all` shows all jobs.")
@@ -128,6 +130,13 @@ def main() -> int:
     )
     parser.add_argument("words", nargs="*", metavar="GROUP", default=["quick"], help=groups)
     parser.add_argument("--list", action="store_true", help="build, and only show the jobs")
+    parser.add_argument(
+        "--without",
+        action="append",
+        default=[],
+        metavar="TEXT",
+        help="leave out the Rust tests with this in their name",
+    )
     parser.add_argument("--stress", action="store_true", help="repeat the jobs while all cores are kept busy")
     parser.add_argument(
         "--rounds", type=int, metavar="N", help=f"how often --stress runs each; default: {stress.ROUNDS}"
@@ -140,7 +149,7 @@ def main() -> int:
             parser.error(f"{word} cannot be combined with other groups")
         if "/" not in word and word not in ["quick", "rest", "scenarios", "all", "tests", *plan.GROUPS]:
             parser.error(f"there is no group {word}. Choose from {groups}")
-    selected = find_jobs(arguments.words)
+    selected = find_jobs(arguments.words, arguments.without)
     if arguments.list:
         print(*sorted(f"{plan.group(job.name):<12} {job.name}" for job in selected), sep="\n")
         return 0

@@ -206,11 +206,14 @@ def job_name(program: str, test: str) -> str:
     return f"{name}.{rest.removeprefix('r#')}" if name in SPLIT else name
 
 
-def tests(program: Program, choose: Callable[[str, Sequence[str]], list[str]]) -> Iterator[Job]:
+def tests(
+    program: Program, choose: Callable[[str, Sequence[str]], list[str]], without: Sequence[str] = ()
+) -> Iterator[Job]:
     """The jobs that together run each chosen test of the program once."""
     parts = defaultdict(list)
     for test in program.tests():
-        parts[job_name(program.name, test)].append(test)
+        if not any(text in test for text in without):
+            parts[job_name(program.name, test)].append(test)
     for name, every in parts.items():
         if not (names := choose(name, every)):
             continue
