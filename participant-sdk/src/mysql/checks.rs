@@ -209,7 +209,7 @@ async fn ask(
         registration.settings.insert("not_checked".to_owned(), not_checked);
     }
     if is_lent {
-        if let Some(why) = check_for_clients(inner, session, server.kind).await? {
+        if let Some(why) = check_for_clients(inner, session, server.kind, &registration.settings).await? {
             return refuse(why);
         }
         registration.settings.insert(pactum_proto::settings::GATEWAY.to_owned(), "on".to_owned());
@@ -225,8 +225,9 @@ async fn check_for_clients(
     inner: &MysqlDatabase,
     session: &mut MySqlConnection,
     kind: ServerKind,
+    variables: &Variables,
 ) -> Result<Option<String>, sqlx::Error> {
-    if kind == ServerKind::MariaDb && !detaches(session).await? {
+    if kind == ServerKind::MariaDb && needs_trial(variables) && !detaches(session).await? {
         return Ok(Some(String::from(
             "this MariaDB does not let go of a prepared branch under pseudo_slave_mode, which the gateway needs: use version \
              10.5.2 to 11.8, or the Rust SDK",
@@ -251,6 +252,12 @@ async fn check_for_clients(
     Ok(None)
 }
 
+/// Whether to run the trial of [`detaches`]. Versions before 11.8 let go of their branches, and the trial could stop their
+/// replicas: 10.5.23 writes the rollback of the empty branch to its binary log, but not the branch itself.
+fn needs_trial(variables: &Variables) -> bool {
+    !has_binary_log(variables) || variables.get("version").is_some_and(|text| version(text) >= [11, 8, 0])
+}
+
 /// Prepares an empty branch as a lent session does, and tells whether its session has let go of it.
 async fn detaches(session: &mut MySqlConnection) -> Result<bool, sqlx::Error> {
     let trial = Uuid::now_v7();
@@ -270,12 +277,16 @@ async fn detaches(session: &mut MySqlConnection) -> Result<bool, sqlx::Error> {
 /// Whether a commit in one phase is durable. With the binary log of MariaDB, a crash can turn it back into a prepared branch,
 /// though it was acknowledged (12 of 1275 were, with `sync_binlog = 1`). Commits in two phases are not concerned.
 fn one_phase(kind: ServerKind, variables: &Variables) -> bool {
-    kind == ServerKind::Mysql || variables.get("log_bin").is_none_or(|log_bin| log_bin != "ON")
+    kind == ServerKind::Mysql || !has_binary_log(variables)
+}
+
+fn has_binary_log(variables: &Variables) -> bool {
+    variables.get("log_bin").is_some_and(|log_bin| log_bin == "ON")
 }
 
 fn logs_statements(variables: &Variables) -> bool {
-    let is = |name: &str, value: &str| variables.get(name).is_some_and(|found| found == value);
-    is("log_bin", "ON") && (is("binlog_format", "MIXED") || is("binlog_format", "STATEMENT"))
+    let format = variables.get("binlog_format").map(String::as_str);
+    has_binary_log(variables) && matches!(format, Some("MIXED" | "STATEMENT"))
 }
 
 async fn may_lock_markers(session: &mut MySqlConnection) -> Result<bool, sqlx::Error> {
@@ -407,7 +418,7 @@ async fn replication(
              connect to the primary. If it has become the primary, run RESET REPLICA ALL",
         )));
     }
-    if variables.get("log_bin").is_none_or(|log_bin| log_bin != "ON") {
+    if !has_binary_log(variables) {
         return Ok(None);
     }
     let status = match send(session, Sql::default().text("SHOW MASTER STATUS")).await {
@@ -525,6 +536,20 @@ mod tests {
         let mut variables = good(ServerKind::Mysql);
         variables.insert("xa_detach_on_prepare".to_owned(), "OFF".to_owned());
         assert!(judge(ServerKind::Mysql, &variables, true).unwrap().contains("xa_detach_on_prepare"));
+    }
+
+    #[test]
+    fn the_trial_stays_out_of_the_binary_log_of_an_old_mariadb() {
+        for (version, log_bin, is_tried) in [
+            ("10.5.23", "ON", false),
+            ("11.2.1", "ON", false),
+            ("11.8.9", "ON", true),
+            ("10.5.23", "OFF", true),
+        ] {
+            let variables = [("version", version), ("log_bin", log_bin)];
+            let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+            assert_eq!(needs_trial(&variables), is_tried, "{version} with log_bin = {log_bin}");
+        }
     }
 
     #[test]

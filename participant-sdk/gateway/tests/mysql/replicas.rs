@@ -25,16 +25,11 @@ impl Replica {
     async fn of(primary: &MysqlServer) -> Self {
         let (server, url) =
             (with_binary_log(primary.kind(), "2"), url::Url::parse(&primary.url("shop")).unwrap());
-        let (status, change, word, start, stop) = match primary.kind() {
-            MysqlKind::MariaDb => (
-                "SHOW MASTER STATUS",
-                "CHANGE MASTER 'one' TO",
-                "MASTER",
-                "START ALL SLAVES",
-                "STOP SLAVE 'one'",
-            ),
+        let (change, word, start, stop) = match primary.kind() {
+            MysqlKind::MariaDb => {
+                ("CHANGE MASTER 'one' TO", "MASTER", "START ALL SLAVES", "STOP SLAVE 'one'")
+            }
             MysqlKind::MySql => (
-                "SHOW BINARY LOG STATUS",
                 "CHANGE REPLICATION SOURCE TO GET_SOURCE_PUBLIC_KEY = 1,",
                 "SOURCE",
                 "START REPLICA",
@@ -42,7 +37,7 @@ impl Replica {
             ),
         };
         let mut session = MySqlConnection::connect(url.as_str()).await.unwrap();
-        let at = sqlx::raw_sql(status).fetch_one(&mut session).await.unwrap();
+        let at = sqlx::raw_sql("SHOW BINARY LOGS").fetch_all(&mut session).await.unwrap().pop().unwrap();
         let [file, position] = [0, 1].map(|index| at.get_unchecked::<String, _>(index));
         let (port, user, password) = (primary.port(), url.username(), url.password().unwrap());
         let pool = MySqlPool::connect_lazy(&server.url("shop")).unwrap();
