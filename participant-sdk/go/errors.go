@@ -107,6 +107,9 @@ func isDisconnect(err error) bool {
 	return err != nil && (!hasState(err, "") || hasState(err, "08", "57P01"))
 }
 
+// isUnknownFunction reports whether a call that was meant for the gateway has reached PostgreSQL.
+func isUnknownFunction(err error) bool { return hasState(err, "3F000", "42883") }
+
 func isConflict(err error) bool {
 	var aborted *AbortedError
 	return hasState(err, "40001", "40P01") || errors.As(err, &aborted) && aborted.Conflict

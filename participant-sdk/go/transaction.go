@@ -158,7 +158,7 @@ func (t *transaction) branchIn(ctx context.Context, p pool) (*branch, error) {
 		isLocal, err = t.begin(ctx, conn, opened.isAtGateway)
 		return err
 	})
-	if hasState(err, "3F000", "42883") {
+	if isUnknownFunction(err) {
 		err = fmt.Errorf("the pool leads to PostgreSQL itself, and not to a gateway (tests can call WithoutGateway): %w", err)
 	}
 	if hasState(err, "42000") {
@@ -186,6 +186,12 @@ func (t *transaction) begin(ctx context.Context, conn connection, isAtGateway bo
 			isLocal = true
 			text, err = beginLocal(ctx, conn, t.mode, t.enterOptions())
 		})
+	}
+	// A gateway of the last release passes begin_local on to PostgreSQL. It can still run the block as a branch.
+	if isUnknownFunction(err) {
+		if isLocal, err = false, conn.rollBack(ctx); err != nil {
+			return false, err
+		}
 	}
 	if !isLocal {
 		if err := conn.begin(ctx, t.mode, isAtGateway); err != nil || !isAtGateway {
