@@ -28,11 +28,10 @@ fn assert_trips_of_declared_work(row: &Value) {
 }
 
 /// Runs the bench with these other options, checks what holds for all rows, and returns the report.
-fn small_run(in_flight: u32, more: &[&str]) -> Value {
+fn small_run(more: &[&str]) -> Value {
     let folder = tempfile::tempdir().unwrap();
     let chart = folder.path().join("chart.svg");
-    let options =
-        ["--rounds", "1", "--measure", "100ms", "--in-flight", &in_flight.to_string(), "-o", "json"];
+    let options = ["--rounds", "1", "--measure", "100ms", "--in-flight", "4", "-o", "json"];
     // How often a note is written depends on the machine's speed, and would change the counts.
     let unwatched = [(pactum_timers::coordinator::NOTES_PERIOD, pactum_timers::NEVER)];
     let output = run_with(
@@ -53,7 +52,7 @@ fn small_run(in_flight: u32, more: &[&str]) -> Value {
     let runs = report["runs"].as_array().unwrap();
     let beside = report["beside"].as_array().unwrap();
     for row in runs.iter().chain(beside) {
-        assert_eq!((&row["in_flight"], &row["errors"]), (&Value::from(in_flight), &Value::from(0)), "{row}");
+        assert_eq!((&row["in_flight"], &row["errors"]), (&Value::from(4), &Value::from(0)), "{row}");
         for figure in ["tx_per_second", "p50_ms", "p99_ms", "sql_bytes_per_tx"] {
             assert!(number(row, figure) > 0.0, "{figure} in {row}");
         }
@@ -69,7 +68,7 @@ fn small_run(in_flight: u32, more: &[&str]) -> Value {
 
 #[test]
 fn a_small_run_counts_round_trips_messages_and_forced_writes() {
-    let report = small_run(4, &["--only", "transfer,hand-written-safe"]);
+    let report = small_run(&["--only", "transfer,hand-written-safe"]);
     let (own, safe) = (&report["runs"][0], &report["beside"][0]);
     // Each branch needs BEGIN, UPDATE, PREPARE, COMMIT PREPARED, and the pool's ping when the connection is returned.
     // The decision needs one more, and a ping.
@@ -88,20 +87,10 @@ fn a_small_run_counts_round_trips_messages_and_forced_writes() {
     assert!(number(safe, "log_syncs_per_tx") > 0.0 && number(safe, "log_syncs_per_tx") < 1.5, "{safe}");
 }
 
-/// With several in flight, a turn also asks about the others' prepared branches, as often as it happens to find one.
-#[test]
-fn a_transfer_on_borrowed_connections_needs_fourteen_round_trips() {
-    let report = small_run(1, &["--only", "one-process-sqlx,hand-written-safe"]);
-    let with_sqlx = &report["runs"][0];
-    // Each branch needs begin, work, a check, prepare, returning the connection, and commit. The turn to the second bank
-    // and the decision add one each.
-    assert!(trips(with_sqlx) > 12.5 && trips(with_sqlx) < 15.0, "{with_sqlx}");
-}
-
 #[test]
 #[ignore = "tests/full benches"]
 fn a_small_run_measures_everybody_and_counts_their_round_trips() {
-    let report = small_run(4, &[]);
+    let report = small_run(&[]);
     let runs = report["runs"].as_array().unwrap();
     let beside = report["beside"].as_array().unwrap();
     let with_pactum = [

@@ -1,11 +1,11 @@
-//! Counts what a transfer sends to its databases, so that it cannot grow unnoticed. `src/resource/postgres/branch.rs` gives the
+//! Counts what a transfer sends to its databases, so that it cannot grow unnoticed. `src/postgres/branch.rs` gives the
 //! reason for each statement.
 
 use std::sync::{Arc, Mutex};
 
 use pactum::{BoxError, Context, Pactum, Statement};
-use pactum_test_kit::Proxy;
 use pactum_test_kit::proxy::Direction;
+use pactum_test_kit::{Proxy, postgres};
 use sqlx::PgPool;
 use sqlx::postgres::PgPoolOptions;
 
@@ -26,6 +26,12 @@ enum Way {
     Owned,
     Borrowed,
     AtCommit,
+}
+
+#[derive(Clone, Copy)]
+enum Log {
+    InSecondBank,
+    Apart,
 }
 
 /// Removes the whole messages from what a server has sent, and returns how many of them complete a statement.
@@ -59,9 +65,9 @@ fn counter(cost: Arc<Mutex<Cost>>) -> impl FnMut(Direction, &mut Vec<u8>) {
     }
 }
 
-/// The README's program, with the log in the second database. Returns the cheapest of some transfers, since others include
+/// The README's program, without the log's own connections. Returns the cheapest of some transfers, since others include
 /// the first use of a session or a periodic scan.
-async fn cost_of_a_transfer(way: Way) -> Cost {
+async fn cost_of_a_transfer(way: Way, log: Log) -> Cost {
     let cost = Arc::<Mutex<Cost>>::default();
     let counted = Arc::clone(&cost);
     let proxy = Proxy::inspecting(server().port(), move || counter(Arc::clone(&counted))).await;
@@ -69,7 +75,11 @@ async fn cost_of_a_transfer(way: Way) -> Cost {
     let url = |place: usize| format!("{}?sslmode=disable", proxy.url(&banks[place].url));
     let pools = [0, 1]
         .map(|place| PgPoolOptions::new().test_before_acquire(false).connect_lazy(&url(place)).unwrap());
-    let pactum = Pactum::embedded_strict(banks[1].url.as_str()).await.unwrap();
+    let log = match log {
+        Log::InSecondBank => banks[1].url.clone(),
+        Log::Apart => postgres::database(server(), "log"),
+    };
+    let pactum = Pactum::embedded_strict(log.as_str()).await.unwrap();
     let add = async |name, place: usize| match way {
         Way::Owned => pactum.connect_postgres(name, &url(place)).await,
         Way::Borrowed | Way::AtCommit => pactum.postgres(name, pools[place].clone()).await,
@@ -103,7 +113,7 @@ async fn cost_of_a_transfer(way: Way) -> Cost {
 #[tokio::test]
 async fn a_transfer_on_owned_sessions() {
     assert_eq!(
-        cost_of_a_transfer(Way::Owned).await,
+        cost_of_a_transfer(Way::Owned, Log::InSecondBank).await,
         Cost { round_trips: 8, statements: 19, unprepared_queries: 1 }
     );
 }
@@ -113,15 +123,21 @@ async fn a_transfer_on_owned_sessions() {
 #[tokio::test]
 async fn a_transfer_on_borrowed_connections() {
     assert_eq!(
-        cost_of_a_transfer(Way::Borrowed).await,
+        cost_of_a_transfer(Way::Borrowed, Log::InSecondBank).await,
         Cost { round_trips: 12, statements: 37, unprepared_queries: 7 }
     );
+}
+
+/// The second branch is prepared too, and so has a COMMIT PREPARED.
+#[tokio::test]
+async fn a_transfer_on_borrowed_connections_with_the_log_apart() {
+    assert_eq!(cost_of_a_transfer(Way::Borrowed, Log::Apart).await.round_trips, 13);
 }
 
 #[tokio::test]
 async fn a_transfer_with_at_commit() {
     assert_eq!(
-        cost_of_a_transfer(Way::AtCommit).await,
+        cost_of_a_transfer(Way::AtCommit, Log::InSecondBank).await,
         Cost { round_trips: 4, statements: 21, unprepared_queries: 0 }
     );
 }
