@@ -144,7 +144,8 @@ WHOLE = {
 SHORT = ".short"
 
 PARTS = {
-    "full_stack": Layer("CI's size, which needs no optimised build", f"PACTUM_SEED_BASE=$SEED {TEST} full_stack"),
+    # CI's 16 seeds are known to reach the minimums. Of 16 new ones, too few may crash the log or lose a write.
+    "full_stack": Layer("100 seeds, in a debug build", f"PACTUM_SEEDS=100 PACTUM_SEED_BASE=$SEED {TEST} full_stack"),
     "cuts": Layer(
         "every cut on the README's ways, and a sample on all ways",
         f"{SEEDED} {TEST} system -- ways::handle::cuts ways::connection::cuts ways::gateway::cuts --test-threads 3"
@@ -163,7 +164,7 @@ LAYERS = dict(sorted({**WHOLE, **{name + SHORT: layer for name, layer in PARTS.i
 #: until it has seen the layer pass.
 SOAK = {
     # Models and simulations
-    **{"exhaustive": 20, "majority": 60, "journal": 5, "simulation": 20, "full_stack": 40, "full_stack.short": 2},
+    **{"exhaustive": 20, "majority": 60, "journal": 5, "simulation": 20, "full_stack": 40, "full_stack.short": 4},
     **{"relay_simulation": 10, "fuzz": 30},
     # Random programs, and whether they find faults that are put in
     **{
