@@ -51,8 +51,9 @@ WHOLE = {
     "combined_mutant": Layer("its random programs find faults between features", "tests/checks/combined_mutant"),
     "serial": Layer("concurrent programs with locks in any database", "tests/checks/serial --seed $SEED --rounds 200"),
     "serial_mutant": Layer("those programs leave wrong rows without the waiting rule", "tests/checks/serial_mutant"),
+    # Only the programs that commit count towards the minimum, and those are about three of five.
     "serial_daring": Layer(
-        "programs that the SDK may refuse leave no wrong rows", "tests/checks/serial --daring --seed $SEED --rounds 100"
+        "programs that the SDK may refuse leave no wrong rows", "tests/checks/serial --daring --seed $SEED --rounds 150"
     ),
     "gauntlet": Layer("real processes and servers are killed", f"{GAUNTLET} --seed $SEED -o json"),
     "last_branch_gauntlet": Layer(
