@@ -190,6 +190,41 @@ async fn statements_that_are_sent_with_the_vote_take_part() {
     town.nothing_is_left().await;
 }
 
+/// Calls against the order of the names make earlier statements run at once. The closure does not see them fail.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_closure_runs_again_if_early_statements_of_at_commit_lose_a_deadlock() {
+    let town = Town::new().await;
+    let older = town.begin().await;
+    town.a.apply(older.context(), &entry("1")).await.unwrap();
+
+    let (runs, holds_b) = (AtomicUsize::new(0), Barrier::new(2));
+    let younger = town.pactum.begin().timeout(Duration::from_mins(1)).atomic(async |tx| {
+        town.b.resource.at_commit(&tx, add("1")).await?;
+        town.a.resource.at_commit(&tx, add("1")).await?;
+        if runs.fetch_add(1, Ordering::Relaxed) == 0 {
+            holds_b.wait().await;
+        }
+        town.b.resource.at_commit(&tx, add("2")).await?;
+        // This call runs the two statements above. The first loses, and the second finds the transaction ended.
+        town.a.resource.at_commit(&tx, add("2")).await?;
+        Ok::<_, BoxError>(())
+    });
+    let older = async {
+        holds_b.wait().await;
+        town.b.apply(older.context(), &entry("1")).await.unwrap();
+        older.commit().await.unwrap();
+    };
+    let both = async { tokio::join!(younger, older) };
+    timeout(SOON, Box::pin(both)).await.expect("the deadlock is noticed").0.unwrap();
+
+    assert_eq!(runs.load(Ordering::Relaxed), 2);
+    for bank in [&town.a, &town.b] {
+        assert_eq!(bank.books.balance("1").await.unwrap(), OPENING + 2);
+        assert_eq!(bank.books.balance("2").await.unwrap(), OPENING + 1);
+    }
+    town.nothing_is_left().await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn work_at_the_vote_without_the_waiting_rule_causes_no_deadlock_in_any_order() {
     // All change the same two rows, and none runs twice.

@@ -299,6 +299,12 @@ async fn commit(transaction: Transaction) -> Ended {
 }
 
 async fn abort(transaction: Transaction, failure: &RunFailure) -> Ended {
+    // The error's own words may quote the application's values.
+    abort_saying("its closure has returned an error", transaction, failure).await
+}
+
+/// Operators see `message`, unless a database is to blame.
+async fn abort_saying(message: &str, transaction: Transaction, failure: &RunFailure) -> Ended {
     let id = transaction.id();
     // The error of a called service does not show its cause, but its answer has told it.
     let mut is_conflict = failure.is_certain && transaction.context().has_met_conflict();
@@ -310,11 +316,7 @@ async fn abort(transaction: Transaction, failure: &RunFailure) -> Ended {
     }
 
     // If this does not reach the coordinator, the transaction aborts at its deadline.
-    // The error's own words may quote the application's values.
-    let message = failure
-        .of_database
-        .as_ref()
-        .map_or("its closure has returned an error", |blame| &blame.reason.message);
+    let message = failure.of_database.as_ref().map_or(message, |blame| &blame.reason.message);
     match transaction.abort().message(message).await {
         // Its statements were cancelled because of a deadlock, and the closure's error is only a result of that.
         Ok(Outcome::Aborted { reason, heuristic: None, .. }) if reason.is_deadlock() => {
@@ -333,12 +335,12 @@ async fn abort(transaction: Transaction, failure: &RunFailure) -> Ended {
     }
 }
 
-/// Ends a run that cannot commit, although its closure has caught a statement's error and succeeded. Only the coordinator knows
-/// whether that statement was cancelled to end a deadlock.
+/// Ends a run that cannot commit, although its closure has succeeded: it has caught a statement's error, or has not seen that of
+/// `at_commit`. Only the coordinator knows whether that statement has failed to end a deadlock.
 async fn abort_after_error(transaction: Transaction, reason: AbortReason) -> Ended {
     let (id, again) = (transaction.id(), is_worth_repeating(&reason).then_some(Duration::ZERO));
-    let (error, again) =
-        abort(transaction, &RunFailure { is_certain: true, again, ..RunFailure::last(&reason) }).await;
+    let failure = RunFailure { is_certain: true, again, ..RunFailure::last(&reason) };
+    let (error, again) = abort_saying(&reason.message, transaction, &failure).await;
     (error.or(Some(TransactionError::Aborted { id, reason })), again)
 }
 
