@@ -67,6 +67,14 @@ class Action(NamedTuple):
     sql: str
     item: Item | None = None
 
+    def counts_rows(self) -> bool:
+        """Whether this write depends on rows that it does not lock.
+
+        A store must not get such a write. It would run it on its own pool, where Pactum cannot make it wait for the
+        lock's previous holder: see docs/start/exceptions.md.
+        """
+        return self.item is not None and self.item.table == "tickets" and self.sql == self.item.increment()
+
 
 @dataclass(frozen=True)
 class Program:

@@ -136,7 +136,7 @@ class Handler:
         name, only_reads = action.database, action.kind in ("read", "glance")
 
         may_store = action.kind == "write" and self.service.is_rust and name not in self.writer.site.mariadb
-        if may_store and self.dice.random() < 0.2:
+        if may_store and self.dice.random() < 0.2 and not action.counts_rows():
             yield {"do": "store", "database": name, "sql": action.sql}
             return
 
