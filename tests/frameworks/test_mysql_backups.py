@@ -216,7 +216,8 @@ def test_a_database_that_is_loaded_in_part_is_refused(shop):
 
     assert backup(shop, "settle", f"--from={folder}", "--as=copy", **copy, how=try_pactum).code
     database = f"--database=stock={shop.mysql.url(copy['stock'])}?listen=0"
-    assert "unfinished" in try_pactum("gateway", "--listen=127.0.0.1:0", f"--log={shop.url('log')}", database).text
+    free_ports = ["--listen=127.0.0.1:0", "--admin-listen=127.0.0.1:0"]
+    assert "unfinished" in try_pactum("gateway", *free_ports, f"--log={shop.url('log')}", database).text
 
 
 def test_a_dump_that_would_be_wrong_is_refused(shop):
