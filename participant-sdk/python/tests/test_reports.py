@@ -9,6 +9,7 @@ import queue
 import signal
 import socket
 import sys
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -235,17 +236,25 @@ def failure(scripted: Scripted) -> tuple[str, int, str]:
     return one.resources[0], int(one.kind), one.text
 
 
-def test_a_failed_statement_and_a_refusal_are_reported_for_their_database(
+@pytest.fixture
+def reporting_shop(
     scripted: Scripted, coordinator: Coordinator, orders: Database, stock: Database, monkeypatch: pytest.MonkeyPatch
-) -> None:
+) -> Shop:
+    """A shop whose reports `failure` returns."""
+
     def report(_target, _instance, problems):
         for problem in problems:
             scripted.reported.put(problem)
 
     for module in _pings, _reports:
         monkeypatch.setattr(module, "report", report)
-    shop = Shop(coordinator, orders, stock, False)
+    return Shop(coordinator, orders, stock, False)
 
+
+def test_a_failed_statement_and_a_refusal_are_reported_for_their_database(
+    scripted: Scripted, reporting_shop: Shop
+) -> None:
+    shop = reporting_shop
     with shop.pactum:
         for sqlstate, name in ("SO001", "DatabaseError"), ("53100", "DiskFull"):
             with pytest.raises(psycopg.Error), pactum.transaction(), shop.stock.begin() as shelf, shop.orders.begin():
@@ -253,20 +262,36 @@ def test_a_failed_statement_and_a_refusal_are_reported_for_their_database(
             text = f"a statement has failed with {name} (SQLSTATE {sqlstate})"
             assert failure(scripted) == ("stock", FAILURE_KIND_APPLICATION, text)
 
-        with psycopg.connect(stock.url) as holder:
-            holder.execute("select pg_advisory_xact_lock(1)")
-            with (
-                pytest.raises((psycopg.Error, pactum.Aborted)),
-                pactum.transaction(timeout=3),
-                shop.stock.begin() as shelf,
-            ):
-                shelf.execute("select pg_advisory_xact_lock(1)")
-        assert failure(scripted)[:2] == ("stock", FAILURE_KIND_PACTUM)
-
         shop.orders._participant.draining = True
         with pytest.raises(pactum.Refused):
             commit(shop.orders, "a")
         assert failure(scripted)[:2] == ("orders", FAILURE_KIND_PACTUM)
+
+
+@pytest.mark.parametrize("delay", [0, 0.6])
+def test_a_timeout_is_reported_as_pactums_failure(
+    delay: float, scripted: Scripted, reporting_shop: Shop, stock: Database, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """If the answer to Begin is slow, the coordinator's deadline comes before that of the SDK."""
+    coordinators = reporting_shop.pactum._coordinators
+    begin = coordinators.begin
+
+    def begin_slowly(*args):
+        begun = begin(*args)
+        time.sleep(delay)
+        return begun
+
+    monkeypatch.setattr(coordinators, "begin", begin_slowly)
+
+    with reporting_shop.pactum, psycopg.connect(stock.url) as holder:
+        holder.execute("select pg_advisory_xact_lock(1)")
+        with (
+            pytest.raises((psycopg.Error, pactum.Aborted)),
+            pactum.transaction(timeout=3 + delay),
+            reporting_shop.stock.begin() as shelf,
+        ):
+            shelf.execute("select pg_advisory_xact_lock(1)")
+        assert failure(scripted)[:2] == ("stock", FAILURE_KIND_PACTUM)
 
 
 @pytest.mark.parametrize("role", ["full_alone", "full_in_pool"])

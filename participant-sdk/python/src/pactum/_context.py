@@ -45,7 +45,8 @@ class Context:
         self._id = id
         #: When the transaction or the request began in this process.
         self._since = time.monotonic()
-        self._deadline = self._since + min(time_left, spelling.TIME_LEFT_MAX)
+        self._timeout = min(time_left, spelling.TIME_LEFT_MAX)
+        self._deadline = self._since + self._timeout
         self._lock = threading.Lock()
         self._branches: dict[int, Branch] = {}
         #: Those that do not merely stand for a call.

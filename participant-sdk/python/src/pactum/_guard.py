@@ -143,7 +143,7 @@ class Guard:
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
         self._running -= 1
         self._work.name_outage(error)
-        self._work.database._availability.failures.note(error, is_late=not self._work.time_left)
+        self._work.database._availability.failures.note(error, is_late=self._work.has_timed_out)
         if not isinstance(error, psycopg.errors.InFailedSqlTransaction | GeneratorExit):
             self.error = error if isinstance(error, psycopg.Error) else None
         if self._connection.pgconn.transaction_status == TransactionStatus.IDLE:

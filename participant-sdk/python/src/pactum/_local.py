@@ -6,6 +6,7 @@ All blocks of `begin()` in this process share it, so that each sees what the ear
 from __future__ import annotations
 
 import threading
+import time
 from concurrent.futures import Future
 from dataclasses import replace
 from typing import TYPE_CHECKING
@@ -48,6 +49,8 @@ class LocalWork(Work[Session]):
     def __init__(self, database: Postgres, context: Context, threads: Threads) -> None:
         super().__init__(database, context)
         self._threads = threads
+        #: When the last tenth of the transaction's time begins.
+        self._near_deadline = context._since + 0.9 * context._timeout
         #: Messages that the work writes to the outbox carry this trace.
         self._trace = Trace.current()
         #: The uses of the latest block's context. They count if the service keeps the connection after that block.
@@ -68,6 +71,15 @@ class LocalWork(Work[Session]):
     def answer_wait(self) -> float:
         """A statement is cancelled at the deadline, so a longer silence means a dead connection."""
         return self.time_left + _GRACE
+
+    @property
+    def has_timed_out(self) -> bool:
+        """Whether the deadline has ended the work.
+
+        The coordinator began to count before this process did, so its Abort can arrive while there is time left here.
+        An Abort gives no reason.
+        """
+        return not self.time_left or (self._cancelled and time.monotonic() >= self._near_deadline)
 
     # ---- for blocks ----------------------------------------------------------------------------
 
