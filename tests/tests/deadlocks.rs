@@ -80,6 +80,65 @@ async fn of_two_transfers_in_opposite_order_one_commits_and_the_other_is_told_wh
     town.nothing_is_left().await;
 }
 
+/// Waits for a row of `bank` in a task, and ignores that the task fails. The transaction can then only abort.
+async fn fail_in_task(tx: &Context, bank: &Bank) {
+    let resource = bank.resource.clone();
+    let task = tx.spawn(async move |tx| -> Result<_, BoxError> {
+        let mut work = resource.begin(&tx).await?;
+        apply(&mut work, &entry("1")).await?;
+        Ok(())
+    });
+    drop(task.await.unwrap());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_commit_names_the_deadlock_that_has_made_a_task_fail() {
+    let town = Town::new().await;
+    let (older, younger) = (town.begin().await, town.begin().await);
+    town.a.apply(older.context(), &entry("1")).await.unwrap();
+    town.b.apply(younger.context(), &entry("1")).await.unwrap();
+    let at_b = entry("1");
+    let both = async {
+        tokio::join!(town.b.apply(older.context(), &at_b), fail_in_task(younger.context(), &town.a))
+    };
+    timeout(SOON, both).await.expect("the deadlock is noticed").0.unwrap();
+
+    older.commit().await.unwrap();
+    let outcome = younger.commit().outcome().await.unwrap();
+    assert!(outcome.abort_reason().is_some_and(AbortReason::is_deadlock), "{outcome:?}");
+    town.nothing_is_left().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_closure_runs_again_if_a_task_whose_error_it_ignores_loses_a_deadlock() {
+    let town = Town::new().await;
+    let older = town.begin().await;
+    town.a.apply(older.context(), &entry("1")).await.unwrap();
+
+    let (runs, holds_b) = (AtomicUsize::new(0), Barrier::new(2));
+    let younger = town.pactum.begin().timeout(Duration::from_mins(1)).atomic(async |tx| {
+        town.b.apply(&tx, &entry("1")).await?;
+        if runs.fetch_add(1, Ordering::Relaxed) == 0 {
+            holds_b.wait().await;
+        }
+        fail_in_task(&tx, &town.a).await;
+        Ok::<_, BoxError>(())
+    });
+    let older = async {
+        holds_b.wait().await;
+        town.b.apply(older.context(), &entry("1")).await.unwrap();
+        older.commit().await.unwrap();
+    };
+    let both = async { tokio::join!(younger, older) };
+    timeout(SOON, Box::pin(both)).await.expect("the deadlock is noticed").0.unwrap();
+
+    assert_eq!(runs.load(Ordering::Relaxed), 2);
+    for bank in [&town.a, &town.b] {
+        assert_eq!(bank.books.balance("1").await.unwrap(), OPENING + 2);
+    }
+    town.nothing_is_left().await;
+}
+
 /// Neither closure has enlisted anything when it waits: the branches are still in use, and hold their locks.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_closure_runs_again_after_a_deadlock() {

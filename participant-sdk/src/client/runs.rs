@@ -228,12 +228,7 @@ impl Runs {
             let has_learnt = self.learn(transaction.context(), failure.as_ref());
             let (error, again) = match &failure {
                 _ if gives_way => give_way(transaction).await,
-                None => match transaction.context().why_rollback_only() {
-                    Some(reason) if transaction.context().handles().has_failed_statement() => {
-                        Box::pin(abort_after_error(transaction, reason)).await
-                    }
-                    Some(_) | None => commit(transaction).await,
-                },
+                None => commit(transaction).await,
                 Some(failure) => abort(transaction, failure).await,
             };
             let can_do_better = has_learnt && is_certain_abort(error.as_ref(), failure.as_ref());
@@ -299,12 +294,6 @@ async fn commit(transaction: Transaction) -> Ended {
 }
 
 async fn abort(transaction: Transaction, failure: &RunFailure) -> Ended {
-    // The error's own words may quote the application's values.
-    abort_saying("its closure has returned an error", transaction, failure).await
-}
-
-/// Operators see `message`, unless a database is to blame.
-async fn abort_saying(message: &str, transaction: Transaction, failure: &RunFailure) -> Ended {
     let id = transaction.id();
     // The error of a called service does not show its cause, but its answer has told it.
     let mut is_conflict = failure.is_certain && transaction.context().has_met_conflict();
@@ -316,7 +305,11 @@ async fn abort_saying(message: &str, transaction: Transaction, failure: &RunFail
     }
 
     // If this does not reach the coordinator, the transaction aborts at its deadline.
-    let message = failure.of_database.as_ref().map_or(message, |blame| &blame.reason.message);
+    // The error's own words may quote the application's values.
+    let message = failure
+        .of_database
+        .as_ref()
+        .map_or("its closure has returned an error", |blame| &blame.reason.message);
     match transaction.abort().message(message).await {
         // Its statements were cancelled because of a deadlock, and the closure's error is only a result of that.
         Ok(Outcome::Aborted { reason, heuristic: None, .. }) if reason.is_deadlock() => {
@@ -333,15 +326,6 @@ async fn abort_saying(message: &str, transaction: Transaction, failure: &RunFail
         }
         Ok(_) | Err(_) => (None, failure.again.or(is_conflict.then_some(Duration::ZERO))),
     }
-}
-
-/// Ends a run that cannot commit, although its closure has succeeded: it has caught a statement's error, or has not seen that of
-/// `at_commit`. Only the coordinator knows whether that statement has failed to end a deadlock.
-async fn abort_after_error(transaction: Transaction, reason: AbortReason) -> Ended {
-    let (id, again) = (transaction.id(), is_worth_repeating(&reason).then_some(Duration::ZERO));
-    let failure = RunFailure { is_certain: true, again, ..RunFailure::last(&reason) };
-    let (error, again) = abort_saying(&reason.message, transaction, &failure).await;
-    (error.or(Some(TransactionError::Aborted { id, reason })), again)
 }
 
 /// Ends a run that was aborted because it waited behind a deadlock, whatever its closure has returned.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pactum_core::id::{Branch, Gid, TransactionId};
-use pactum_core::vote::{AbortKind, AbortReason};
+use pactum_core::vote::{AbortCause, AbortKind, AbortReason};
 use pactum_proto::v1;
 use pactum_proto::v1::pipeline_call::Call;
 use pactum_timers::sdk::ABORT_WAIT;
@@ -245,6 +245,47 @@ impl Transaction {
         Outcome::aborted(AbortReason::new(AbortKind::BranchSetDiffers, &text))
     }
 
+    /// Ends a transaction that cannot commit. Its work may have failed only because the coordinator had aborted it, to end a
+    /// deadlock or because of an outage. The caller then gets that reason, which says whether to try again.
+    async fn abort_instead(&self, set: &BranchSet, reason: &AbortReason) -> Outcome {
+        let is_first_cause =
+            |reason: &AbortReason| reason.is_deadlock() || reason.cause() == Some(AbortCause::Outage);
+        match self.ask_abort(set, &reason.message).await {
+            Ok(outcome)
+                if outcome.heuristic().is_some() || outcome.abort_reason().is_some_and(is_first_cause) =>
+            {
+                outcome
+            }
+            Ok(_) | Err(_) => Outcome::aborted(reason.clone()),
+        }
+    }
+
+    async fn ask_abort(&self, set: &BranchSet, message: &str) -> Result<Outcome, AbortError> {
+        self.send_traceparent();
+        let (id, until) = (self.id(), tokio::time::Instant::now() + ABORT_WAIT.get());
+        let ask = Ask {
+            shared: &self.shared,
+            id,
+            deadline: until,
+            give_up: until,
+            undecided_is_answer: false,
+            whom: Whom::Anyone,
+        };
+        let not_told = |problem| Err(AbortError { id, problem });
+        match ask.run(|_| abort_call(id, &set.branches, message)).await {
+            AskResult::Known(outcome) => match Standing::from(outcome) {
+                Standing::Decided(outcome) => Ok(outcome),
+                Standing::Pending | Standing::Unknown | Standing::NoRecord | Standing::Forgotten => {
+                    not_told(String::from("the coordinator does not know it"))
+                }
+            },
+            AskResult::Refused { refusal, .. } => not_told(refusal.to_string()),
+            AskResult::GaveUp { problem, .. }
+            | AskResult::OwnerGone { problem }
+            | AskResult::Malformed { problem } => not_told(problem),
+        }
+    }
+
     fn tell_abort(&self, set: &BranchSet, message: &str) {
         self.send_traceparent();
         self.shared.tell_abort(self.id(), &set.branches, message);
@@ -389,8 +430,7 @@ impl Commit {
         if let Some(reason) = &set.broken {
             // The coordinator would refuse an incomplete set (law 9), and committing a part is forbidden.
             // Commit has not been requested yet, so any coordinator may abort.
-            transaction.tell_abort(&set, &reason.message);
-            return Ok(Outcome::aborted(reason.clone()));
+            return Ok(Box::pin(transaction.abort_instead(&set, reason)).await);
         }
         if set.branches.is_empty() && !set.may_miss {
             return Ok(Outcome::nothing_to_commit());
@@ -523,37 +563,14 @@ impl Abort {
 
     async fn ask(&mut self) -> Result<Outcome, AbortError> {
         let transaction = &mut self.transaction;
-        let id = transaction.id();
         let set = transaction.context.branch_set();
         if set.branches.is_empty() && !set.may_miss {
             transaction.ended = true;
             return Ok(Outcome::aborted(AbortReason::new(AbortKind::Requested, &self.message)));
         }
-        transaction.send_traceparent();
-        let until = tokio::time::Instant::now() + ABORT_WAIT.get();
-        let ask = Ask {
-            shared: &transaction.shared,
-            id,
-            deadline: until,
-            give_up: until,
-            undecided_is_answer: false,
-            whom: Whom::Anyone,
-        };
-        let asked = ask.run(|_| abort_call(id, &set.branches, &self.message)).await;
-        self.transaction.ended = true;
-        let not_told = |problem| Err(AbortError { id, problem });
-        match asked {
-            AskResult::Known(outcome) => match Standing::from(outcome) {
-                Standing::Decided(outcome) => Ok(outcome),
-                Standing::Pending | Standing::Unknown | Standing::NoRecord | Standing::Forgotten => {
-                    not_told(String::from("the coordinator does not know it"))
-                }
-            },
-            AskResult::Refused { refusal, .. } => not_told(refusal.to_string()),
-            AskResult::GaveUp { problem, .. }
-            | AskResult::OwnerGone { problem }
-            | AskResult::Malformed { problem } => not_told(problem),
-        }
+        let outcome = transaction.ask_abort(&set, &self.message).await;
+        transaction.ended = true;
+        outcome
     }
 }
 

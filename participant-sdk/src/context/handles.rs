@@ -18,7 +18,6 @@ pub(crate) struct Handles {
 
 #[derive(Default)]
 struct HandlesState {
-    has_failed: bool,
     /// The databases in which a conflict has made the local transaction fail.
     doomed: Vec<ResourceName>,
     /// The savepoints that have begun, in any database.
@@ -33,16 +32,11 @@ impl Handles {
     /// transaction. In a failed one, only a rollback to a savepoint can succeed, and that ends the failure.
     pub(crate) fn note_statement(&self, database: &ResourceName, failure: Option<bool>) {
         let mut state = self.lock();
-        state.has_failed |= failure.is_some();
         match failure {
             None => state.doomed.retain(|name| name != database),
             Some(true) if !state.doomed.contains(database) => state.doomed.push(database.clone()),
             Some(_) => {}
         }
-    }
-
-    pub(crate) fn has_failed_statement(&self) -> bool {
-        self.lock().has_failed
     }
 
     pub(super) fn is_doomed(&self) -> bool {

@@ -133,8 +133,6 @@ fn run_waiting(inner: Arc<PostgresDatabase>, context: Context) -> BoxFuture<'sta
     Box::pin(async move {
         let take = || inner.declared.take_early(context.id());
         if let Err(error) = run_now(Purpose::WaitingStatements, &inner, &context, take).await {
-            // The closure does not see this error, which may be the result of a lost deadlock.
-            context.handles().note_statement(&inner.name, Some(false));
             context.set_rollback_only(&format!("the statements for {} could not run: {error}", inner.name));
         }
     })
