@@ -247,6 +247,28 @@ async fn a_borrow_waits_with_sqlx() {
     check_handles_and_views!(stage, counter);
 }
 
+/// The branch's first statement takes the snapshot, so the wait must come before it.
+#[tokio::test]
+async fn on_one_thread_a_branch_without_a_snapshot_needs_receive_response() {
+    let (stage, counter) = with_sqlx().await;
+    let program = async |tx: Context, sql, awaits| -> Done {
+        let mut branch = counter.begin_with(&tx, BeginOptions::new().repeatable_read()).await?;
+        let called = Context::parse(&tx.header_value())?;
+        stage.pactum.participate(async |tx| stage.in_locks(&tx, TOUCH).await).with(&called).await?;
+        if awaits {
+            tx.receive_response(&called.response_headers()).await;
+        } else {
+            tx.record_response(&called.response_headers());
+        }
+        Ok(branch.execute(sql).await.map(drop)?)
+    };
+    stage.check("a call by hand", async |tx, sql| program(tx, sql, true).await).await;
+
+    let error =
+        stage.pactum.atomic(async |tx| program(tx, TOUCH, false).await).await.unwrap_err().to_string();
+    assert!(error.contains("a branch that is held") && error.contains("`receive_response`"), "{error}");
+}
+
 #[tokio::test]
 async fn the_first_query_of_a_handle_takes_the_snapshot() {
     let (stage, borrowed) = with_sqlx().await;

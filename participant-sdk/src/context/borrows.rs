@@ -25,7 +25,7 @@ use super::state::{Context, Parts};
 #[cfg(any(feature = "executor", feature = "diesel", feature = "sea-orm"))]
 pub(crate) const ROWS_FOR_ONE_WAIT: usize = 256;
 
-const CANNOT_BLOCK: &str = "a raw connection must wait for other commits, but this thread cannot block: await `receive_response` \
+const CANNOT_BLOCK: &str = "a branch that is held must wait for other commits, but this thread cannot block: await `receive_response` \
     in place of `record_response`, or drop the branch before other work and begin it again";
 
 /// A database in which the program holds a branch.

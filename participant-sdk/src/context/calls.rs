@@ -91,8 +91,8 @@ impl Context {
     /// Reads the branches from the headers of a response, or the reason why the transaction must abort. Call it once for each
     /// call that carried [`Self::header_value`], also if the response is an error.
     ///
-    /// If you hold a raw connection, use [`receive_response`](Self::receive_response). This method then blocks its thread, or makes
-    /// the transaction abort if the runtime has only one.
+    /// If you hold a branch or a raw connection, use [`receive_response`](Self::receive_response). Otherwise Pactum may have to
+    /// block the thread, and makes the transaction abort if the runtime has only one.
     pub fn record_response(&self, headers: &HeaderMap) {
         self.read_response(headers);
         self.catch_up_where_raw();

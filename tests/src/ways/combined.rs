@@ -40,7 +40,8 @@ const ROUND: u64 = 1000;
 const FEW_SEEDS: u64 = 200;
 
 /// Later seeds that have found a fault. They run with each placement of the drivers.
-const KEPT: [u64; 4] = [3635, 82_583_369_394_114, 82_583_369_394_269, 167_664_148_275_697];
+const KEPT: [u64; 5] =
+    [3635, 82_583_369_394_114, 82_583_369_394_269, 167_664_148_275_697, 263_172_230_479_123];
 
 enum Verdict {
     /// With the name of its counter.

@@ -3,7 +3,7 @@
 //! Each resource has one transaction from its first use on, and they commit in the reverse order. A call is a function call,
 //! `at_commit` runs its statement at once, and a key does nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use sqlx::{Connection as _, PgConnection};
@@ -59,6 +59,8 @@ struct Run {
     appended: BTreeMap<usize, Vec<u64>>,
     /// For each database that has had a `begin`, whether all of them were `read_only`.
     only_reads: BTreeMap<usize, bool>,
+    /// The databases in which a held branch has run a statement.
+    used: BTreeSet<usize>,
     is_called: bool,
     /// With Pactum, statements of `at_commit` would not have run yet.
     statements_wait: bool,
@@ -195,22 +197,32 @@ impl Run {
     fn look_for_refusal(&mut self, program: &Program, step: &Step) {
         // Only a call with the program's own headers gets past statements that wait.
         self.overtakes_statements |= self.is_called && self.statements_wait;
+        let keeps_snapshot =
+            |database| program.level(database).is_some_and(|level| level != Level::ReadCommitted);
         match *step {
             Step::Begin { database, .. } => {
                 self.may_be_refused |= self.branch(database).is_some();
                 self.statements_wait = false;
             }
             Step::AtCommit(work) => {
-                let keeps_snapshot =
-                    program.level(work.database).is_some_and(|level| level != Level::ReadCommitted);
                 let follows_reader = self.only_reads.get(&work.database) == Some(&true);
                 self.may_be_refused |=
-                    self.branch(work.database).is_some() || (keeps_snapshot && follows_reader);
+                    self.branch(work.database).is_some() || (keeps_snapshot(work.database) && follows_reader);
                 self.statements_wait = !self.is_called && self.held.is_empty();
             }
             Step::Call { transport: Transport::Layer, .. } => self.statements_wait = false,
+            // The programs run on one thread, and call `record_response`.
+            Step::Call { transport: Transport::Headers, .. } => {
+                self.may_be_refused |= self
+                    .held
+                    .iter()
+                    .any(|held| keeps_snapshot(held.database) && !self.used.contains(&held.database));
+            }
+            Step::Run { work, .. } => {
+                self.used.insert(work.database);
+            }
             Step::Append { list, .. } if takes_turns(list) => self.statements_wait = false,
-            Step::Run { .. } | Step::Append { .. } | Step::Call { .. } | Step::Together(_) => {}
+            Step::Append { .. } | Step::Together(_) => {}
         }
     }
 }
