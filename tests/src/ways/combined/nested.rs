@@ -213,10 +213,12 @@ impl Run {
             Step::Call { transport: Transport::Layer, .. } => self.statements_wait = false,
             // The programs run on one thread, and call `record_response`.
             Step::Call { transport: Transport::Headers, .. } => {
-                self.may_be_refused |= self
-                    .held
-                    .iter()
-                    .any(|held| keeps_snapshot(held.database) && !self.used.contains(&held.database));
+                let mut unused = self.held.iter().filter(|held| !self.used.contains(&held.database));
+                self.may_be_refused |= unused.any(|held| match program.level(held.database) {
+                    Some(Level::Serializable) => true,
+                    Some(Level::RepeatableRead) => !held.read_only,
+                    Some(Level::ReadCommitted) | None => false,
+                });
             }
             Step::Run { work, .. } => {
                 self.used.insert(work.database);
